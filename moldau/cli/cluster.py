@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.cluster_nodes import join, leave
+from moldau.cli.cluster_nodes import NODE_ID, join, leave
 from moldau.cli.errors import CliError, Exit, describe
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
@@ -144,7 +144,7 @@ def apis(connection: Connection, output: str) -> None:
 
 
 @cluster.command()
-@click.argument("node", metavar="ID", type=click.IntRange(min=0))
+@click.argument("node", metavar="ID", type=NODE_ID)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @client_overrides
 @connection_options

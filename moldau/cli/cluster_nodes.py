@@ -12,14 +12,17 @@ from moldau.cli.output import confirm, message
 from moldau.client.admin import Cluster, Partition
 from moldau.client.balancing import CannotPlace, plan
 from moldau.client.config import Connection
-from moldau.client.reassignments import confined_topics, reassign
+from moldau.client.reassignments import confined_topics, destinations, reassign, under_way
+from moldau.core.base.options import INT_MAX
 
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 LOOK_S = 0.5
+IDLE_LOOKS = 10  # the broker that is asked hears a little later than the controller that a move has ended
+NODE_ID = click.IntRange(0, INT_MAX)
 
 
 @click.command()
-@click.option("--id", "node_id", type=click.IntRange(min=0), help="The new node's id.  [default: the next free one]")
+@click.option("--id", "node_id", type=NODE_ID, help="The new node's id.  [default: the next free one]")
 @click.option(
     "--controller", metavar="HOST:PORT", default="", help="Let it be a controller too, which others reach there."
 )
@@ -56,7 +59,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
 
 @click.command()
-@click.argument("node", metavar="ID", type=click.IntRange(min=0))
+@click.argument("node", metavar="ID", type=NODE_ID)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @client_overrides
 @connection_options
@@ -68,6 +71,7 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     """
     from moldau.client.cluster_nodes import nodes, take_vote
     from moldau.client.wire_admin import quorum, unregister_broker
+    from moldau.core.metadata.features import KRAFT_VERSION
 
     found = nodes(connection)
     voters = {each.id: each.directory_id for each in quorum(connection).replicas if each.role != "observer"}
@@ -76,6 +80,12 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     runs = node in found.brokers and node not in found.away
     admin = Cluster(connection)
     if node in voters:
+        if not found.levels.get(KRAFT_VERSION):
+            raise CliError(
+                f"node {node} is one of the controllers that controller.quorum.voters fixes",
+                hint=f"kafka-features.sh upgrade --feature {KRAFT_VERSION}=1 lets controllers leave; a lost one is "
+                "replaced by a node with its id and address",
+            )
         _check_vote(admin, node, len(voters), runs=runs)
     _give_away(connection, admin, node, yes=yes)
     if runs:
@@ -120,8 +130,10 @@ def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) 
             "--election-type unclean",
         )
     racks = {broker.id: broker.rack or "" for broker in admin.description().brokers if broker.id != node}
-    every = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
-    mine = {key: part.replicas for key, part in held.items()}
+    moving = under_way(connection)  # by an earlier call, for example
+    now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
+    every = destinations(now, moving)
+    mine = {key: replicas for key, replicas in every.items() if node in replicas}
     others = [replicas for key, replicas in every.items() if key not in mine]
     try:
         moves = plan(
@@ -130,10 +142,26 @@ def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) 
     except CannotPlace as error:
         hint = "add a broker, or ask for fewer replicas: `moldau reassign plan --replication-factor`"
         raise CliError(str(error), hint=hint) from None
-    confirm(f"Give the {len(mine)} partitions of node {node} to other brokers?", yes=yes)
-    reassign(connection, {(move.topic, move.partition): move.after for move in moves})
+    if moves:
+        confirm(f"Give the {len(mine)} partitions of node {node} to other brokers?", yes=yes)
+        reassign(connection, {(move.topic, move.partition): move.after for move in moves})
+    _wait_until_empty(connection, admin, node)
+
+
+def _wait_until_empty(connection: Connection, admin: Cluster, node: int) -> None:
+    """Until a node has no partitions, or only some that nobody takes from it."""
+    said = idle = 0
     while held := _held(admin, node):
-        message(f"{len(held)} partitions are still being copied")
+        idle = 0 if any(node in each.removing for each in under_way(connection)) else idle + 1
+        if idle >= IDLE_LOOKS:
+            names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
+            raise CliError(
+                f"node {node} still has {names}: they are new, or their moves were called off",
+                hint="run this command again",
+            )
+        if len(held) != said:
+            said = len(held)
+            message(f"{said} partitions are still being copied")
         time.sleep(LOOK_S)
 
 

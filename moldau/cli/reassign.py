@@ -16,6 +16,7 @@ from moldau.client.config import Connection
 from moldau.client.reassignments import (
     confined_topics,
     decode_plan,
+    destinations,
     encode_plan,
     partition_sizes,
     reassign,
@@ -52,21 +53,24 @@ def make_plan(
       moldau reassign apply plan.json
     """
     admin = Cluster(connection)
-    every = admin.topics()
-    found = [topic for topic in every if not topics or topic.name in topics]
-    missing = set(topics) - {topic.name for topic in found}
+    moving = under_way(connection)  # first: a move that ends meanwhile is still known
+    now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
+    every = destinations(now, moving)
+    partitions = {key: replicas for key, replicas in every.items() if not topics or key[0] in topics}
+    names = sorted({name for name, _ in partitions})
+    missing = set(topics) - set(names)
     if missing:
         raise CliError(f"topic {min(missing)} is not there", code=Exit.NOT_FOUND, hint="`moldau topic list` lists them")
     brokers = admin.description().brokers
     racks = {broker.id: broker.rack or "" for broker in brokers if broker.id not in without}
-    away = {replica for topic in every for part in topic.partitions for replica in part.replicas}
-    unknown = set(without) - {broker.id for broker in brokers} - away
+    unknown = set(without).difference((broker.id for broker in brokers), *now.values())
     if unknown:
         hint = "`moldau cluster brokers` lists them"
         raise CliError(f"broker {min(unknown)} is not there", code=Exit.NOT_FOUND, hint=hint)
-    partitions = {(topic.name, part.id): part.replicas for topic in found for part in topic.partitions}
-    besides = [part.replicas for topic in every if topic not in found for part in topic.partitions]
-    confined = confined_topics(connection, [topic.name for topic in found])
+    for away in sorted({id for replicas in partitions.values() for id in replicas}.difference(racks, without)):
+        message(f"warning: broker {away} does not run: the plan takes everything from it")
+    besides = [replicas for key, replicas in every.items() if key not in partitions]
+    confined = confined_topics(connection, names)
     try:
         moves = plan(partitions, racks, factor=factor, confined=confined, besides=besides)
     except CannotPlace as error:
@@ -78,7 +82,7 @@ def make_plan(
     emit_rows(output, ("topic", "partition", "from", "to"), rows)
     copied = copied_bytes(moves, partition_sizes(connection))
     message(f"{len(moves)} of {len(partitions)} partitions change; {copied:,} bytes have to be copied")
-    if save is not None and moves:
+    if save is not None:  # also without moves: `apply` must not find an earlier plan there
         save.write(encode_plan({(move.topic, move.partition): move.after for move in moves}) + "\n")
 
 
@@ -93,6 +97,9 @@ def apply(connection: Connection, file: click.utils.LazyFile, yes: bool) -> None
         targets = decode_plan(file.read())
     except ValueError as error:
         raise CliError(f"{file.name}: {error}", code=Exit.USAGE) from None
+    if not targets:
+        message("the plan moves nothing")
+        return
     confirm(f"Give {len(targets)} partitions to other brokers?", yes=yes)
     reassign(connection, targets)
     message(f"{len(targets)} partitions are on their way; `moldau reassign status` shows them")

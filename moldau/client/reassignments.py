@@ -12,6 +12,7 @@ from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.wire import BrokerLink, Brokers, checked
+from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -49,6 +50,17 @@ class Reassignment:
     removing: tuple[int, ...]
 
 
+def destinations(replicas: Mapping[Key, Sequence[int]], moving: Iterable[Reassignment]) -> dict[Key, Sequence[int]]:
+    """Where partitions are once nothing moves any more: what a plan begins with.
+
+    While one moves, the metadata lists its old and its new replicas. A plan would keep as many for good.
+    """
+    wanted = {
+        (each.topic, each.partition): tuple(id for id in each.replicas if id not in each.removing) for each in moving
+    }
+    return {key: wanted.get(key, now) for key, now in replicas.items()}
+
+
 def encode_plan(targets: Targets) -> str:
     """A plan as a file."""
     parts = [{"topic": name, "partition": index, "replicas": list(to or ())} for (name, index), to in targets.items()]
@@ -56,24 +68,25 @@ def encode_plan(targets: Targets) -> str:
 
 
 def decode_plan(text: str) -> dict[Key, list[int]]:
-    """A plan out of a file. Raises ValueError that says what is wrong."""
+    """A plan out of a file; it may move nothing. Raises ValueError that says what is wrong."""
     try:
         found: Any = json.loads(text)
     except json.JSONDecodeError as error:
         raise ValueError(f"it is no JSON: {error}") from None
+    parts = found.get("partitions") if isinstance(found, dict) else None
+    if not isinstance(parts, list):
+        raise ValueError(
+            'it names no partitions: {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
+        )
     targets: dict[Key, list[int]] = {}
-    for part in found.get("partitions", ()) if isinstance(found, dict) else ():
+    for part in parts:
         match part:
             case {"topic": str(name), "partition": int(index), "replicas": [*replicas]} if replicas and all(
-                type(replica) is int for replica in replicas
+                type(number) is int and 0 <= number <= INT_MAX for number in (index, *replicas)
             ):
                 targets[name, index] = replicas
             case _:
                 raise ValueError(f"a partition needs topic, partition and replicas: {json.dumps(part)}")
-    if not targets:
-        raise ValueError(
-            'it names no partitions: {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
-        )
     return targets
 
 

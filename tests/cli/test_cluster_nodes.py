@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from moldau.cli.main import run
 from moldau.client import cluster_nodes, wire_admin
 from moldau.client.admin import Config, Partition, Topic
 from moldau.client.cluster_nodes import Nodes
+from moldau.client.reassignments import Reassignment
 from moldau.client.wire_admin import Quorum, Replica
 from tests.support.fake_cluster import FakeCluster
 
@@ -25,7 +27,9 @@ class Rig:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.cluster = FakeCluster()
         self.asked: list[tuple[object, ...]] = []
-        self.voters = (1, 2, 3)
+        self.voters: tuple[int, ...] = (1, 2, 3)
+        monkeypatch.setattr(commands, "LOOK_S", 0)
+        monkeypatch.setattr(commands, "under_way", lambda _: [])
         monkeypatch.setattr(commands, "Cluster", self.cluster)
         monkeypatch.setattr(commands, "confined_topics", lambda *_: {})
         monkeypatch.setattr(commands, "reassign", self.reassign)
@@ -62,6 +66,7 @@ def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.
     assert "--listener CONTROLLER://new:9093" in capsys.readouterr().err
     assert run(["cluster", "join", "--id", "1"]) == Exit.ERROR
     assert "has a node 1" in capsys.readouterr().err
+    assert run(["cluster", "join", "--id", "2147483648"]) == Exit.USAGE
 
 
 def test_one_that_runs_gives_everything_away_and_is_to_be_stopped(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
@@ -75,6 +80,44 @@ def test_one_that_is_gone_is_forgotten(rig: Rig) -> None:
     rig.hold(1, 3)
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
     assert rig.asked == [("move", {("t", 0): (1, 2)}), ("take vote", 3, "dir-3"), ("forget", 3)]
+
+
+def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The partition has two replicas while it moves, and is to have one."""
+    rig.hold(1, 3)
+    looks = iter(range(2 * commands.IDLE_LOOKS, -1, -1))
+
+    def under_way(_connection: object) -> list[Reassignment]:
+        if not next(looks):
+            rig.hold(1)
+        return [Reassignment("t", 0, (1, 3), (1,), (3,))]
+
+    monkeypatch.setattr(commands, "under_way", under_way)
+    assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
+    assert rig.asked == [("take vote", 3, "dir-3"), ("forget", 3)]
+
+
+def test_what_does_not_move_is_not_waited_for(
+    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.hold(2)
+    monkeypatch.setattr(commands, "reassign", lambda *_: None)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    said = capsys.readouterr().err
+    assert "node 2 still has t-0: they are new, or their moves were called off" in said
+    assert said.count("still being copied") == 1
+
+
+def test_nothing_is_moved_from_a_controller_that_cannot_leave(
+    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.hold(2)
+    monkeypatch.setattr(cluster_nodes, "nodes", lambda _: replace(KNOWN, levels={}))
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    assert "upgrade --feature kraft.version=1" in capsys.readouterr().err
+    assert rig.asked == []
+    rig.voters = (1,)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # a broker only
 
 
 def test_records_that_nobody_else_has_are_not_given_up(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,13 +1,56 @@
-"""`moldau reassign`: what is refused before a broker is asked; the rest is in tests/interop/test_reassign.py."""
+"""`moldau reassign`: plans for a cluster in memory, and what is refused. Real nodes: tests/interop/test_reassign.py."""
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
+from moldau.cli import reassign as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
+from moldau.client.admin import Partition, Topic
+from moldau.client.reassignments import Reassignment
+from tests.support.fake_cluster import FakeCluster
+
+
+def cluster_with(monkeypatch: pytest.MonkeyPatch, replicas: tuple[int, ...], *moving: Reassignment) -> None:
+    """Brokers 1 and 2 run, and there is one partition."""
+    topic = Topic("t", "id", False, (Partition(0, replicas[0], replicas, replicas),))
+    monkeypatch.setattr(commands, "Cluster", FakeCluster({"t": topic}))
+    monkeypatch.setattr(commands, "under_way", lambda _: list(moving))
+    monkeypatch.setattr(commands, "confined_topics", lambda *_: {})
+    monkeypatch.setattr(commands, "partition_sizes", lambda _: {})
+
+
+def test_a_partition_that_moves_keeps_its_number_of_replicas(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster_with(monkeypatch, (2, 1), Reassignment("t", 0, (2, 1), (2,), (1,)))
+    assert run(["reassign", "plan", "--without", "2", "--output", "json"]) == Exit.OK
+    assert [(each["from"], each["to"]) for each in json.loads(capsys.readouterr().out)] == [([2], [1])]
+
+
+def test_a_broker_that_does_not_run_is_named(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster_with(monkeypatch, (1, 3))
+    assert run(["reassign", "plan"]) == Exit.OK
+    assert "broker 3 does not run: the plan takes everything from it" in capsys.readouterr().err
+    assert run(["reassign", "plan", "--without", "3"]) == Exit.OK
+    assert "does not run" not in capsys.readouterr().err
+
+
+def test_a_plan_without_moves_replaces_an_earlier_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster_with(monkeypatch, (1,))
+    plan = str(tmp_path / "plan.json")
+    assert run(["reassign", "plan", "--without", "1", "--save", plan]) == Exit.OK
+    assert run(["reassign", "plan", "--save", plan]) == Exit.OK
+    assert run(["reassign", "apply", plan]) == Exit.OK
+    assert "the plan moves nothing" in capsys.readouterr().err
 
 
 def test_a_broken_plan_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -73,6 +73,9 @@ def test_a_plan_is_a_file_of_apache_kafkas_tool() -> None:
     [
         ("{", "no JSON"),
         ("[]", "names no partitions"),
+        ('{"partitions": null}', "names no partitions"),
+        ('{"partitions": [{"topic": "t", "partition": 2147483648, "replicas": [1]}]}', "needs topic"),
+        ('{"partitions": [{"topic": "t", "partition": 0, "replicas": [2147483648]}]}', "needs topic"),
         ('{"partitions": [{"topic": "t", "partition": 0}]}', "needs topic, partition and replicas"),
         ('{"partitions": [{"topic": "t", "partition": 0, "replicas": ["1"]}]}', "needs topic"),
         ('{"partitions": [{"topic": "t", "partition": 0, "replicas": []}]}', "needs topic"),

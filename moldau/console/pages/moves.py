@@ -7,8 +7,10 @@ from starlette.responses import Response
 from moldau.client.balancing import CannotPlace, Move, copied_bytes, plan
 from moldau.client.cluster_state import may
 from moldau.client.reassignments import (
+    Reassignment,
     confined_topics,
     decode_plan,
+    destinations,
     encode_plan,
     partition_sizes,
     reassign,
@@ -30,7 +32,7 @@ def show(context: Context) -> Response:
     wrong, copied = "", 0
     if context.query.get("plan"):
         try:
-            moves, copied = _planned(context, found)
+            moves, copied = _planned(context, found, moving)
         except (CannotPlace, PageError) as error:
             wrong = str(error)
     return context.page(
@@ -50,7 +52,7 @@ def show(context: Context) -> Response:
     )
 
 
-def _planned(context: Context, found: Seen) -> tuple[list[Move], int]:
+def _planned(context: Context, found: Seen, moving: list[Reassignment]) -> tuple[list[Move], int]:
     """The moves, and how many bytes they copy. Raises CannotPlace, PageError."""
     wanted, text = context.query.get("topic", "").strip(), context.query.get("factor", "").strip()
     if text and not (text.isascii() and text.isdigit() and 0 < int(text[:9]) <= FACTOR_MAX):
@@ -60,8 +62,10 @@ def _planned(context: Context, found: Seen) -> tuple[list[Move], int]:
         raise PageError(f"Topic {wanted} is not there, or you may not see it.", 404)
     without = set(context.lists.get("without", ()))
     racks = {each.id: each.rack or "" for each in found.state.brokers if str(each.id) not in without}
-    partitions = {(topic.name, part.id): part.replicas for topic in topics for part in topic.partitions}
-    besides = [part.replicas for topic in found.state.topics if topic not in topics for part in topic.partitions]
+    now = {(topic.name, part.id): part.replicas for topic in found.state.topics for part in topic.partitions}
+    every = destinations(now, moving)
+    partitions = {key: replicas for key, replicas in every.items() if not wanted or key[0] == wanted}
+    besides = [replicas for key, replicas in every.items() if key not in partitions]
     connection = context.login.connection
     confined = confined_topics(connection, [topic.name for topic in topics])
     moves = plan(partitions, racks, factor=int(text) if text else None, confined=confined, besides=besides)

@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.metadata.features import KRAFT_VERSION, unserved
-from moldau.core.server.cluster_config import BOOTSTRAP, VOTERS
+from moldau.core.server.cluster_config import BOOTSTRAP, VOTERS, parse_address
+from moldau.core.server.config import WILDCARDS
 
 Address = tuple[str, int]
 
@@ -34,6 +35,8 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
     """
     if node_id in cluster.brokers or node_id in cluster.controllers:
         raise ConfigError(f"the cluster has a node {node_id}: choose another id, or have it leave first")
+    if controller:
+        _check_place(cluster, controller)
     wanted = unserved(cluster.levels)
     if wanted:
         flags = " ".join(f"--feature {name}={level}" for name, level in wanted.items())
@@ -66,3 +69,16 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
         return {**found, BOOTSTRAP: ",".join(places.values())}
     own = {BOOTSTRAP: ",".join((*places.values(), controller)), "controller.quorum.auto.join.enable": "true"}
     return {**found, **own}
+
+
+def _check_place(cluster: Existing, controller: str) -> None:
+    """Raises ConfigError for an address at which the others would not reach a new controller."""
+    try:
+        host, port = parse_address(BOOTSTRAP, controller)
+    except ConfigError:
+        host, port = "", 0
+    if host in WILDCARDS or not port:
+        raise ConfigError(f"--controller {controller}: expected the HOST:PORT at which other nodes reach the new one")
+    for id, place in cluster.controllers.items():
+        if place == (host, port):
+            raise ConfigError(f"node {id} has the address {controller}: choose another one, or have it leave first")

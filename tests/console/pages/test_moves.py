@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
+from moldau.client.reassignments import Reassignment
+from moldau.console.pages import moves
 from tests.console.pages.conftest import Full
 
 
@@ -11,6 +15,15 @@ def test_one_broker_has_nothing_to_give_away(full: Full) -> None:
     assert "these can have it" in full.web.get("/brokers/moves?plan=1&topic=orders&factor=2").text
     assert "is no number of replicas" in full.web.get("/brokers/moves?plan=1&factor=0").text
     assert "Topic x is not there" in full.web.get("/brokers/moves?plan=1&topic=x").text
+
+
+def test_a_plan_begins_with_where_partitions_are_going(full: Full, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(moves, "under_way", lambda _: [Reassignment("orders", 0, (7, 8, 1), (7, 8), (1,))])
+        full.web.post("/brokers/moves/cancel", {})  # fills the cache anew
+        page = full.web.get("/brokers/moves?plan=1&topic=orders").text
+    full.web.post("/brokers/moves/cancel", {})
+    assert "orders-0 needs 2 brokers" in page
 
 
 def test_plans_that_cannot_be(full: Full) -> None:

@@ -32,6 +32,15 @@ def test_a_controller_names_itself_and_gets_a_vote() -> None:
     assert found["controller.quorum.auto.join.enable"] == "true"
 
 
+@pytest.mark.parametrize(
+    ("place", "why"),
+    [("c", "expected the HOST:PORT"), ("0.0.0.0:9093", "at which other nodes reach"), ("a:9093", "node 1 has the")],
+)
+def test_a_controller_needs_an_address_of_its_own(place: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=why):
+        settings_to_join(CLUSTER, 5, place)
+
+
 def test_fixed_controllers_are_named_with_their_ids() -> None:
     fixed = CLUSTER._replace(levels={"metadata.version": 30}, controllers={2: ("b", 9093), 1: ("a", 9093)})
     assert settings_to_join(fixed, 5)["controller.quorum.voters"] == "1@a:9093,2@b:9093"
