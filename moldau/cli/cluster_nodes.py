@@ -71,7 +71,7 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     """
     from moldau.client.cluster_nodes import nodes, take_vote
     from moldau.client.wire_admin import quorum, unregister_broker
-    from moldau.core.metadata.features import KRAFT_VERSION
+    from moldau.core.server.joining import vote_problem
 
     found = nodes(connection)
     voters = {each.id: each.directory_id for each in quorum(connection).replicas if each.role != "observer"}
@@ -80,12 +80,8 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     runs = node in found.brokers and node not in found.away
     admin = Cluster(connection)
     if node in voters:
-        if not found.levels.get(KRAFT_VERSION):
-            raise CliError(
-                f"node {node} is one of the controllers that controller.quorum.voters fixes",
-                hint=f"kafka-features.sh upgrade --feature {KRAFT_VERSION}=1 lets controllers leave; a lost one is "
-                "replaced by a node with its id and address",
-            )
+        if problem := vote_problem(found.levels):
+            raise CliError(problem, hint="a controller that is lost is replaced by a node with its id and address")
         _check_vote(admin, node, len(voters), runs=runs)
     _give_away(connection, admin, node, yes=yes)
     if runs:

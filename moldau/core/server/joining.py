@@ -28,6 +28,16 @@ def next_id(cluster: Existing) -> int:
     return max((*cluster.brokers, *cluster.controllers), default=0) + 1
 
 
+def vote_problem(levels: Mapping[str, int]) -> str | None:
+    """Why no controller can join or leave a cluster with these features."""
+    if levels.get(KRAFT_VERSION, 0) > 0:
+        return None
+    return (
+        f"the controllers are fixed by {VOTERS}: kafka-features.sh upgrade --feature {KRAFT_VERSION}=1 lets them join "
+        "and leave"
+    )
+
+
 def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> dict[str, str]:
     """The settings of a new node. `controller`: where it listens as one more controller; none for a broker only.
 
@@ -50,12 +60,9 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
             f"node {alone[0]} has no listener for other nodes: restart it with --listener CONTROLLER://HOST:PORT "
             "-X controller.listener.names=CONTROLLER"
         )
-    voters_are_logged = cluster.levels.get(KRAFT_VERSION, 0) > 0
-    if controller and not voters_are_logged:
-        raise ConfigError(
-            f"the controllers are fixed by {VOTERS}: kafka-features.sh upgrade --feature {KRAFT_VERSION}=1 lets others "
-            "join"
-        )
+    fixed = vote_problem(cluster.levels)
+    if controller and fixed:
+        raise ConfigError(fixed)
     places = {id: f"{host}:{port}" for id, (host, port) in sorted(cluster.controllers.items())}
     found = {
         "moldau.cluster.id": cluster.id,
@@ -63,7 +70,7 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
         "process.roles": "broker,controller" if controller else "broker",
         "controller.listener.names": cluster.listener,
     }
-    if not voters_are_logged:
+    if fixed:
         return {**found, VOTERS: ",".join(f"{id}@{place}" for id, place in places.items())}
     if not controller:
         return {**found, BOOTSTRAP: ",".join(places.values())}
