@@ -46,6 +46,8 @@ def test_controllers_join_a_broker_that_was_alone(tmp_path: Path) -> None:
         nodes[leader].kill()
         wait_for_leader(ports.values(), other_than=leader)
         left = next(node for node in nodes.values() if node.running)
+        # Until then a new topic may come to it.
+        wait_until("it is fenced", lambda: leader not in admin_client(left.bootstrap).list_topics(timeout=30).brokers)
         make_topic(left.bootstrap, "after")
         assert {"before", "after"} <= set(admin_client(left.bootstrap).list_topics(timeout=30).topics)
     finally:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import ipaddress
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from moldau.core.metadata.image import BrokerImage
@@ -56,8 +57,8 @@ class Evidence:
         def heard(outcome: Any) -> None:
             if outcome is LinkFailure.TIMED_OUT:
                 hangs(epoch)
-            elif outcome in (LinkFailure.REFUSED, LinkFailure.LOST):
-                self._ask(epoch, address, TRIES)
+            else:
+                self._judge(epoch, address, TRIES, outcome)
 
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
 
@@ -71,15 +72,16 @@ class Evidence:
         return None if elsewhere or address in self._misleading else address
 
     def _ask(self, broker: BrokerEpoch, address: Address, tries: int) -> None:
-        def heard(outcome: Any) -> None:
-            if outcome is LinkFailure.REFUSED:
-                log.warning("nobody listens at %s:%d any more: broker %d has ended", *address[:2], broker.broker_id)
-                self._refused[broker] = address
-                self._ended(broker)
-            elif outcome is LinkFailure.LOST and tries > 1:
-                self._ask(broker, address, tries - 1)
-
+        heard = partial(self._judge, broker, address, tries - 1)
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, TIMEOUT_MS, "evidence")
+
+    def _judge(self, broker: BrokerEpoch, address: Address, tries_left: int, outcome: Any) -> None:
+        if outcome is LinkFailure.REFUSED:
+            log.warning("nobody listens at %s:%d any more: broker %d has ended", *address[:2], broker.broker_id)
+            self._refused[broker] = address
+            self._ended(broker)
+        elif outcome is LinkFailure.LOST and tries_left:
+            self._ask(broker, address, tries_left)
 
     def lives(self, broker: BrokerEpoch) -> bool:
         """A fenced broker sent a heartbeat: whether that says that it lives.

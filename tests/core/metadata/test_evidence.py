@@ -83,5 +83,8 @@ def test_a_broker_that_answers_nothing_hangs() -> None:
     assert hanging == [TWO]
     evidence.ask(broker(), 700, hanging.append)
     links.answer(LinkFailure.REFUSED)
+    assert (hanging, ended, list(links.sent)) == ([TWO], [TWO], [])
+    evidence.ask(broker(), 700, hanging.append)
+    links.answer(LinkFailure.LOST)
     links.answer(LinkFailure.REFUSED)
-    assert (hanging, ended) == ([TWO], [TWO])
+    assert ended == [TWO, TWO]
