@@ -15,9 +15,10 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException
 
-from bench.cluster import cluster_rows, started_clusters
+from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
+from bench.failover import failover_rows, kafka_controlled_rows
 from bench.figures import Rounds, table, write_results
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
@@ -45,9 +46,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *streams_rows(),
         *connect_rows(),
     ]
-    rows, of_clusters = wanted(of_one_broker, options.rows), wanted(cluster_rows(), options.rows)
+    by_start = {
+        started: wanted(of_one_broker, options.rows),
+        started_clusters: wanted([*cluster_rows(), *failover_rows()], options.rows),
+        started_kafka_controlled: wanted(kafka_controlled_rows(), options.rows),
+    }
     if options.list:
-        print("\n".join(row.name for row in (*rows, *of_clusters)))
+        print("\n".join(row.name for rows in by_start.values() for row in rows))
         return 0
     names = options.sides.split(",")
     if "peer" in names and (lacking := peer.missing()) is not None:
@@ -56,11 +61,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     scale = Scale.quick() if options.quick else Scale()
     scale = replace(scale, **{key: getattr(options, key) for key in ("rounds", "seconds") if getattr(options, key)})
     directory = Path(tempfile.mkdtemp(prefix="moldau-bench-", dir=options.directory))
+    measured: list[Rounds] = []
+    failed: list[str] = []
     try:
         filler = None if options.quick else Filler(directory)
-        measured, failed = run(rows, started, names, scale, directory, filler)
-        more, more_failed = run(of_clusters, started_clusters, names, scale, directory, filler)
-        measured, failed = measured + more, failed + more_failed
+        for start, rows in by_start.items():
+            more, more_failed = run(rows, start, names, scale, directory, filler)
+            measured, failed = measured + more, failed + more_failed
     finally:
         shutil.rmtree(directory, ignore_errors=True)
     print(table(measured))

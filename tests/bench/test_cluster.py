@@ -7,7 +7,7 @@ from operator import gt
 
 import pytest
 
-from bench.cluster import NODES, ClusterSide, LeaderGone, cluster_rows
+from bench.cluster import NODES, ClusterSide, cluster_rows
 from bench.rows import Row, Scale
 from tests.support.members import wait_until
 from tests.support.process import CLOCK_TICKS
@@ -15,12 +15,7 @@ from tests.support.process import CLOCK_TICKS
 pytestmark = pytest.mark.slow
 
 MOMENT = Scale(rounds=1, seconds=0.2, warm_up_seconds=0.1, bulk_bytes=4_000_000, idle_seconds=0.0)
-KINDS = (
-    "small-10-page-cache-nodes-3",
-    "bulk-produce-1024-synced-nodes-3",
-    "leader-killed-nodes-3",
-    "leader-stopped-nodes-3",
-)
+KINDS = ("small-10-page-cache-nodes-3", "bulk-produce-1024-synced-nodes-3")
 ONE_OF_EACH_KIND = [row for row in cluster_rows() if row.name in KINDS]
 
 
@@ -53,9 +48,7 @@ def test_memory_and_cpu_are_those_of_all_nodes(side: ClusterSide) -> None:
 
 @pytest.mark.parametrize("row", ONE_OF_EACH_KIND, ids=lambda row: row.name)
 def test_a_row_gives_its_figures(side: ClusterSide, row: Row) -> None:
-    if not isinstance(row, LeaderGone):  # its warm-up is one more round
-        row.warm_up(side, MOMENT)
+    row.warm_up(side, MOMENT)
     got = row.measure(side, MOMENT, 0)
     assert set(got.values) == set(row.figures)
     assert all(value > 0 for value in got.values.values())
-    assert len(side.cluster.running) == NODES
