@@ -6,12 +6,13 @@ Kafka's. What only the broker that is meant can judge (which of its options may 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.options import MIB, Option
+from moldau.core.base.options import INT_MAX, MIB, Option
 from moldau.core.metadata import confined, eligible
 from moldau.core.metadata.configs import (
     CONDITION,
@@ -22,7 +23,7 @@ from moldau.core.metadata.configs import (
     topic_options,
 )
 from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.metadata.image import CLUSTER_DEFAULT, ClusterImage, ResourceType
 from moldau.core.metadata.names import topic_name_problem
 from moldau.core.metadata.resource_configs import NO_LIMITS, client_metrics_problem, group_problem
 from moldau.core.metadata.topics import OPERATIONS_MAX
@@ -169,7 +170,16 @@ def _problem(image: ClusterImage, kind: int, name: str, settings: Mapping[str, s
         return _topic_problem(image, name, settings)
     if kind == ResourceType.CLIENT_METRICS:
         return client_metrics_problem(name, settings)
+    if kind == ResourceType.BROKER and name != CLUSTER_DEFAULT:
+        return _broker_problem(name)
     return None
+
+
+def _broker_problem(name: str) -> Outcome:
+    """Apache Kafka's controllers end, at every start anew, on a record whose broker is no 32-bit number."""
+    if not re.fullmatch(r"[+-]?[0-9]{1,100}", name) or not -INT_MAX - 1 <= int(name) <= INT_MAX:
+        return _invalid("Unable to parse broker name as a base 10 number.")
+    return _invalid("Invalid negative broker ID.") if int(name) < 0 else None
 
 
 def _place_problem(image: ClusterImage, name: str, added: Mapping[str, str]) -> Outcome:

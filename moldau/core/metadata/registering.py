@@ -11,7 +11,7 @@ replaced before: its request came late.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import leadership
@@ -31,6 +31,7 @@ from moldau.core.protocol.stored.metadata import (
 )
 
 RESERVED_DIRECTORIES = 100  # Kafka keeps the first ids for meanings of their own
+SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
 
 
 def registration_problem(
@@ -54,7 +55,14 @@ def registration_problem(
     if request.is_migrating_zk_broker:
         text = "Controller does not support registering ZK brokers."
         return Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, text)
-    return _directories_problem(image, request) or _features_problem(image, request)
+    protocols = (each.security_protocol for each in request.listeners)
+    return _directories_problem(image, request) or _protocols_problem(protocols) or _features_problem(image, request)
+
+
+def _protocols_problem(protocols: Iterable[int]) -> Refusal | None:
+    """Apache Kafka's controllers cannot replay a registration with a protocol that they do not know."""
+    unknown = [each for each in protocols if each not in SECURITY_PROTOCOLS]
+    return Refusal(ErrorCode.INVALID_REGISTRATION, f"Unknown security protocol {unknown[0]}") if unknown else None
 
 
 def _has_directory_of(request: BrokerRegistrationRequest, known: BrokerImage | None) -> bool:
@@ -139,6 +147,9 @@ def _keep_standing(record: RegisterBrokerRecord, known: BrokerImage) -> None:
 
 def decide_controller(request: ControllerRegistrationRequest) -> Decision[Refusal | None]:
     """Register a controller: where it listens and what it understands."""
+    problem = _protocols_problem(each.security_protocol for each in request.listeners)
+    if problem is not None:
+        return Decision([], problem)
     record = RegisterControllerRecord(
         controller_id=request.controller_id,
         incarnation_id=request.incarnation_id,

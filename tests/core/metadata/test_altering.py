@@ -187,3 +187,13 @@ def test_the_condition_of_appends_is_fixed() -> None:
         assert decided(topic(change), image=image)[1] == [fixed]
     assert decided(Alteration(TOPIC, "t", [], whole=True), image=image)[1] == [fixed]
     assert settings(("retention.ms", Op.SET, "7"), image=image)["retention.ms"] == "7"
+
+
+@pytest.mark.parametrize(
+    "name", ["one", " 1", "1_0", "1.0", "2147483648", "9" * 5000, "-1"], ids=lambda name: name[:10]
+)
+def test_a_broker_is_named_by_its_id(name: str) -> None:
+    """At a controller's listener nobody else checks that, and Apache Kafka's controllers cannot replay a word."""
+    found = refusal(Alteration(BROKER, name, [Change("log.cleaner.threads", Op.SET, "2")]))
+    why = "Invalid negative broker ID." if name == "-1" else "Unable to parse broker name as a base 10 number."
+    assert found == Refusal(ErrorCode.INVALID_REQUEST, why)

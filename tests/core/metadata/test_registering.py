@@ -6,11 +6,12 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import registering
 from moldau.core.metadata.creation import NewTopic
 from moldau.core.metadata.image import NO_LEADER, ClusterImage
 from moldau.core.metadata.partition_change import default_settings
+from moldau.core.protocol.messages import controller_registration
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord
@@ -53,6 +54,7 @@ def after(image: ClusterImage, asked: BrokerRegistrationRequest) -> ClusterImage
         ({"log_dirs": []}, ErrorCode.INVALID_REGISTRATION),
         ({"log_dirs": [bytes(16)]}, ErrorCode.INVALID_REGISTRATION),
         ({"log_dirs": [OTHER, OTHER]}, ErrorCode.INVALID_REGISTRATION),
+        ({"listeners": [Listener("OTHER", "localhost", 9092, 4)]}, ErrorCode.INVALID_REGISTRATION),
         ({"features": []}, ErrorCode.INVALID_REGISTRATION),
         ({"features": [Feature("metadata.version", 31, 33)]}, ErrorCode.UNSUPPORTED_VERSION),
         ({"is_migrating_zk_broker": True}, ErrorCode.BROKER_ID_NOT_REGISTERED),
@@ -117,3 +119,10 @@ def test_a_controller_is_kept_for_snapshots() -> None:
     decision = registering.decide_controller(ControllerRegistrationRequest(5, b"c" * 16))
     image = replayed(EMPTY, decision.records)
     assert image.kept["controller", 5].incarnation_id == b"c" * 16
+
+
+def test_a_controller_with_an_unknown_security_protocol_is_not_registered() -> None:
+    listeners = [controller_registration.Listener("CONTROLLER", "localhost", 9093, -1)]
+    decision = registering.decide_controller(ControllerRegistrationRequest(5, b"c" * 16, listeners=listeners))
+    assert decision.records == []
+    assert decision.answer == Refusal(ErrorCode.INVALID_REGISTRATION, "Unknown security protocol -1")
