@@ -11,6 +11,7 @@ from typing import Any
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import SHORT_MAX, Option, parse, table
 from moldau.core.log.config import KEY_VERSION, LogConfig
+from moldau.core.metadata import spares
 from moldau.core.metadata.draft import ImageDraft
 from moldau.core.metadata.image import ClusterImage
 from moldau.core.protocol.stored.metadata import ConfigRecord
@@ -68,6 +69,9 @@ def not_acted_on(settings: Mapping[str, str]) -> list[str]:
 
 
 def _replay(draft: ImageDraft, record: ConfigRecord) -> None:
+    if spares.is_spare(record):
+        spares.replay(draft, record)
+        return
     resource = (record.resource_type, record.resource_name)
     settings = dict(draft.configs.get(resource) or {})
     if record.value is None:

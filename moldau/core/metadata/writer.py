@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal, StorageError
 from moldau.core.base.pending import Pending
-from moldau.core.metadata import elections, features, records
+from moldau.core.metadata import elections, features, leadership, records, spares
 from moldau.core.metadata.decision import Decision, Record
 from moldau.core.metadata.image import ClusterImage
 from moldau.core.metadata.loader import Loader, dump
@@ -162,6 +162,7 @@ class MetadataWriter:
         """Append records that take effect together, and replay them."""
         if not self.active:
             return self._not_active()
+        new = [*new, *spares.of(self.latest, new)]
         aborts = self._loader.in_transaction and self._aborted < 0
         if aborts:
             new = [AbortTransactionRecord(reason="the controller changed"), *new]
@@ -252,7 +253,7 @@ class MetadataWriter:
         if self._loader.in_transaction:
             refused = self.append([])
         if refused is None:
-            refused = self._begin_cluster()
+            refused = self._begin_cluster() or self.append_all(leadership.in_chunks(spares.amends(self.latest)))
         if refused is not None:
             log.error("the metadata log takes nothing: %s", refused.message or refused.code.name)
         self.on_lead()

@@ -1,0 +1,73 @@
+"""Settings of ours outlive a snapshot of Apache Kafka's, which lacks the settings of topics that it does not know."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from moldau.core.metadata import spares
+from moldau.core.metadata.altering import Alteration, Change, Op
+from moldau.core.metadata.configs import CONDITION
+from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.metadata.loader import dump
+from moldau.core.metadata.topics import DoomedTopic
+from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord
+from tests.core.metadata.test_controller import committed, started
+from tests.support.images import EMPTY, replayed, with_topics
+
+TOPIC, DURABILITY = ResourceType.TOPIC, "moldau.durability"
+SETTINGS = {CONDITION: "key-version", DURABILITY: "page-cache", "retention.ms": "-1"}
+EVENTS = NewTopic("events", configs=list(SETTINGS.items()))
+
+
+def by_kafka(image: ClusterImage) -> ClusterImage:
+    """What a node has that begins with Apache Kafka's snapshot of an image."""
+    known = [
+        each
+        for each in dump(image)
+        if not (isinstance(each, ConfigRecord) and each.resource_type == TOPIC and each.name.startswith("moldau."))
+    ]
+    return replayed(EMPTY, known)
+
+
+def settings(image: ClusterImage) -> Mapping[str, str]:
+    return by_kafka(image).config(TOPIC, "events")
+
+
+def test_settings_as_they_were_made_changed_and_removed() -> None:
+    node = started()
+    controller = node.controller
+    committed(node, controller.create_topics([EVENTS]))
+    assert settings(controller.image) == settings(by_kafka(controller.image)) == SETTINGS
+    assert by_kafka(controller.image).configs == controller.image.configs
+    committed(node, controller.alter_configs([Alteration(TOPIC, "events", [Change(DURABILITY, Op.SET, "synced")])], {}))
+    assert settings(controller.image) == SETTINGS | {DURABILITY: "synced"}
+    committed(node, controller.alter_configs([Alteration(TOPIC, "events", [Change(DURABILITY, Op.DELETE, None)])], {}))
+    assert DURABILITY not in settings(controller.image)
+    assert spares.amends(controller.image) == []
+
+
+def test_copies_go_with_their_topic() -> None:
+    node = started()
+    committed(node, node.controller.create_topics([EVENTS]))
+    committed(node, node.controller.delete_topics([DoomedTopic("events")]))
+    assert not [key for key in node.controller.image.kept if key[0] == spares.KIND]
+
+
+def test_a_topic_does_not_inherit_from_one_that_apache_kafka_deleted() -> None:
+    image = with_topics(EVENTS)
+    image = replayed(image, spares.amends(image))
+    image = replayed(image, [RemoveTopicRecord(topic_id=image.topics_by_name["events"].id)])
+    image = by_kafka(with_topics(NewTopic("events"), image=image))
+    assert image.config(TOPIC, "events") == {}
+    assert [each.value for each in spares.amends(image)] == [None, None]
+
+
+def test_a_new_controller_copies_what_an_earlier_release_did_not() -> None:
+    node = started()
+    writer = node.controller.writer
+    writer.follow(2, 5)
+    writer.image = writer.latest = with_topics(EVENTS, image=writer.image)
+    assert CONDITION not in settings(writer.latest)
+    writer.lead(3)
+    assert settings(writer.latest) == SETTINGS
