@@ -35,6 +35,8 @@ SUPPORTED = {
     ELIGIBLE_REPLICAS_VERSION: FeatureRange(0, 1),
 }
 
+NOT_SERVED = ("share.version", "streams.version")  # Apache Kafka's other features
+
 NONE = FeatureRange(0, 0)  # what a node understands of a feature that it does not know
 
 # What a new cluster begins with; the metadata's own level first, as readers need it first.
@@ -54,11 +56,13 @@ def decide_bootstrap(image: ClusterImage, levels: Mapping[str, int] = {}) -> Dec
     if METADATA_VERSION in image.features:
         return Decision([], None)
     for name, level in levels.items():
-        supported = SUPPORTED.get(name)
+        supported = NONE if name in NOT_SERVED else SUPPORTED.get(name)
         if supported is None:
             raise ConfigError(f"Unsupported feature: {name}. Supported features are: {', '.join(sorted(SUPPORTED))}")
         if not supported.lowest <= level <= supported.highest:
-            raise ConfigError(f"{name} {level} is not supported: {supported.lowest} to {supported.highest} are")
+            low, high = supported
+            levels_text = f"only {low} is" if low == high else f"{low} to {high} are"
+            raise ConfigError(f"{name} {level} is not supported: {levels_text}")
     chosen = {**FINALIZED, **levels}
     records = [
         FeatureLevelRecord(name=name, feature_level=level)

@@ -118,10 +118,11 @@ def test_nodes_of_one_cluster_need_its_id(tmp_path: Path) -> None:
 
 def test_levels_of_features(tmp_path: Path) -> None:
     settings = {"log.dirs": str(tmp_path / "a")}
-    format_new(settings, "", levels={"group.version": 0, "transaction.version": 1})
+    format_new(settings, "", levels={"group.version": 0, "transaction.version": 1, "share.version": 0})
     found = {record.name: record.feature_level for record in read_bootstrap(OsFiles(), str(tmp_path / "a"))}
     assert found == {"metadata.version": 30, "transaction.version": 1, "eligible.leader.replicas.version": 1}
     wrong = {"x": (1, "Unsupported"), "group.version": (9, "0 to 1"), "kraft.version": (0, "static")}
+    wrong["streams.version"] = (1, "only 0 is")
     for name, (level, problem) in wrong.items():
         with pytest.raises(ConfigError, match=problem):
             format_new({"log.dirs": str(tmp_path / "b")}, "", levels={name: level})
