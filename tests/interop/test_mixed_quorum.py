@@ -10,34 +10,46 @@ from typing import Self
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.support import tools
+from moldau.cli.errors import Exit
+from moldau.cli.main import run
+from moldau.core.metadata.image import ResourceType
+from moldau.core.protocol.messages.update_features import (
+    FeatureUpdateKey,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
+from tests.conformance.clustered import Asked, Place
+from tests.support import record_kinds, tools
 from tests.support.broker import MoldauBroker
 from tests.support.cluster import CLUSTER_ID
+from tests.support.kafka_files import properties
+from tests.support.members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.ports import free_port
-from tests.support.voters import wait_for_leader, wait_for_voters
+from tests.support.record_kinds import Stored, image_of, records_in
+from tests.support.voters import described, ports_of_voters, wait_for_leader, wait_for_voters
+from tests.support.wire import Wire
 
 pytestmark = pytest.mark.peer
 
 # What both sides know: see docs/migration.md.
-FEATURES = {"metadata.version": 30, "share.version": 0, "streams.version": 0}
+FEATURES = ("--feature", "share.version=0", "--feature", "streams.version=0")
+SNAPSHOT_BYTES = "metadata.log.max.record.bytes.between.snapshots"
 
 MOLDAU = 1
 
 
 class KafkaController(ApacheKafka):
-    """One of Apache Kafka's controllers, without a broker."""
+    """One of Apache Kafka's controllers, without a broker. Moldau's tool formats its directory."""
 
     name = "kafka-controller"
 
     def prepare(self) -> None:
-        self._properties_path.write_text("".join(f"{key}={value}\n" for key, value in self.configs.items()))
+        self._properties_path.write_text(properties(self.configs))
         if not (self.data_dir / "meta.properties").exists():
-            features = [word for name, level in FEATURES.items() for word in ("--feature", f"{name}={level}")]
-            if "controller.quorum.voters" not in self.configs:
-                features.append("--no-initial-controllers")
+            joins = () if "controller.quorum.voters" in self.configs else ("--no-initial-controllers",)
             path = str(self._properties_path)
-            run_tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", path, *features)
+            assert run(["storage", "format", "-t", CLUSTER_ID, "-c", path, *joins, *FEATURES]) == Exit.OK
 
     def is_ready(self) -> bool:
         with closing(socket.socket()) as probe:
@@ -54,13 +66,12 @@ class Quorum:
         tools.need_peer()
         self.ports = ports = {id: free_port() for id in (1, 2, 3)}
         places = {id: f"127.0.0.1:{port}" for id, port in ports.items()}
-        shared = {"controller.listener.names": "CONTROLLER"}
+        shared = {"controller.listener.names": "CONTROLLER", SNAPSHOT_BYTES: "2000"}
         if static:
             shared["controller.quorum.voters"] = ",".join(f"{id}@{place}" for id, place in places.items())
         else:
             shared |= {"controller.quorum.bootstrap.servers": places[1], "controller.quorum.auto.join.enable": "true"}
         ours = {**shared, "node.id": "1", "process.roles": "broker,controller", "moldau.cluster.id": CLUSTER_ID}
-        ours["metadata.log.max.record.bytes.between.snapshots"] = "2000"
         self.moldau = MoldauBroker(directory / "1", ours)
         self.moldau.more_listeners.append(f"CONTROLLER://127.0.0.1:{ports[1]}")
         self.kafkas = []
@@ -75,6 +86,26 @@ class Quorum:
                 "log.dirs": str(home / "data"),
             }
             self.kafkas.append(KafkaController(home, theirs, port=ports[id]))
+
+    def format_ours_by_kafkas_tool(self) -> None:
+        """As the only voter."""
+        node = self.moldau
+        listeners = f"PLAINTEXT://{node.bootstrap},CONTROLLER://127.0.0.1:{self.ports[MOLDAU]}"
+        settings = {**node.configs, "listeners": listeners, "log.dirs": str(node.data_dir)}
+        path = node.directory.with_suffix(".properties")
+        path.write_text(properties(settings))
+        run_tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path), "--standalone", *FEATURES)
+
+    def log_the_voters(self) -> None:
+        """Raise kraft.version, once all static voters have told the leader their directories (UpdateRaftVoter)."""
+        trial = UpdateFeaturesRequest(30_000, [FeatureUpdateKey("kraft.version", 1, upgrade_type=1)], True)
+        with Wire(self.moldau.host, self.moldau.port) as wire:
+            wait_until("all voters are known", lambda: wire.call(trial, UpdateFeaturesResponse, 2).error_code == 0)
+        where = ("--bootstrap-server", self.moldau.bootstrap)
+        run_tool("org.apache.kafka.tools.FeatureCommand", *where, "upgrade", "--feature", "kraft.version=1")
+
+    def directories_of_voters(self) -> set[bytes]:
+        return {voter.replica_directory_id for voter in described(self.ports.values()).current_voters}
 
     def leader(self, other_than: int = 0) -> int:
         return wait_for_leader(self.ports.values(), other_than)
@@ -103,7 +134,7 @@ class Quorum:
 
 
 def test_leadership_goes_back_and_forth(tmp_path: Path) -> None:
-    """Whoever leads, the others copy its log and nothing that was committed is lost."""
+    """Whoever leads, the others copy its log and nothing that was committed is lost. Static voters become logged."""
     with Quorum(tmp_path, static=True) as quorum:
         nodes = [quorum.moldau, *quorum.kafkas]
         for node in nodes:
@@ -115,25 +146,71 @@ def test_leadership_goes_back_and_forth(tmp_path: Path) -> None:
             quorum.replace(leader)
         quorum.make_topics("ours")
         wait_for_voters(quorum.ports.values(), 1, 2, 3)
+        assert quorum.directories_of_voters() == {bytes(16)}
+        quorum.log_the_voters()
         quorum.replace(MOLDAU)
         quorum.make_topics("theirs")
+        assert len(quorum.directories_of_voters() - {bytes(16)}) == 3
         assert {"first", "ours", "theirs"} <= quorum.topics()
         # A message that one of them does not expect ends its process.
         assert all(kafka.running for kafka in quorum.kafkas)
 
 
 def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
-    """They begin with our snapshot, become voters one by one, and one of them leads after us."""
+    """They begin with our snapshot, become voters, replay every kind of record that we write, and one of them leads."""
     with Quorum(tmp_path, static=False) as quorum:
-        quorum.moldau.start()
-        names = [f"topic-{number}" for number in range(40)]
-        for name in names:
-            quorum.make_topics(name)
-        for kafka in quorum.kafkas:
-            kafka.start()
+        moldau, ports, login_port = quorum.moldau, quorum.ports, free_port()
+        quorum.format_ours_by_kafkas_tool()
+        moldau.configs |= record_kinds.SETTINGS
+        moldau.more_listeners.append(f"SASL_PLAINTEXT://127.0.0.1:{login_port}")
+        moldau.start()
+        place = Place({MOLDAU: Asked(moldau.host, moldau.port, ports[MOLDAU])}, CLUSTER_ID, 0)
+        own_topics = [record_kinds.write_all(place, login_port, "for-the-snapshot")]
+        names = fill_until_snapshot(quorum, Stored(moldau.data_dir), "early")
 
-        wait_for_voters(quorum.ports.values(), 1, 2, 3)
-        quorum.replace(MOLDAU)
+        epoch = described(ports.values()).leader_epoch
+        moldau.kill()
+        Stored(moldau.data_dir).leave_transaction_open(epoch)
+        del moldau.configs[SNAPSHOT_BYTES]  # the others get the rest from the log
+        moldau.start()
+        own_topics.append(record_kinds.write_all(place, login_port, "for-the-log"))
+        for kafka in quorum.kafkas:
+            kafka.launch()
+        for kafka in quorum.kafkas:
+            kafka.wait_ready()
+        wait_for_voters(ports.values(), 1, 2, 3)
+        standby = Stored(quorum.kafkas[0].data_dir)
+        names += fill_until_snapshot(quorum, standby, "late")
+        ours, *_, theirs = standby.snapshots()
+
+        moldau.kill()
+        quorum.leader(other_than=MOLDAU)
+        ports[MOLDAU] = free_port()  # a voter that moves tells the leader
+        moldau.more_listeners[0] = f"CONTROLLER://127.0.0.1:{ports[MOLDAU]}"
+        moldau.start()
+        wait_until("the leader knows the new address", lambda: ports_of_voters(ports.values()) == ports)
         quorum.make_topics("theirs")
-        assert {*names, "theirs"} <= quorum.topics()
+        assert {*names, *own_topics, "theirs"} <= quorum.topics()
+        # A record that one of them cannot replay ends its process.
         assert all(kafka.running for kafka in quorum.kafkas)
+
+    replayed = [entry for entry in Stored(moldau.data_dir).log() if ours <= entry.last_offset < theirs]
+    assert {type(record) for record in records_in(replayed)} >= record_kinds.WRITTEN
+    # What Apache Kafka made of it all is what we make of it, also what it does not know.
+    image = image_of(standby.snapshot(theirs))
+    assert image == image_of([*standby.snapshot(ours), *replayed])
+    assert [image.config(ResourceType.TOPIC, name) for name in own_topics] == [record_kinds.OWN_SETTINGS] * 2
+
+
+def fill_until_snapshot(quorum: Quorum, stored: Stored, prefix: str) -> list[str]:
+    """Make topics until a node has a snapshot with all that was before them."""
+    end = described(quorum.ports.values()).high_watermark
+    names: list[str] = []
+
+    def has_snapshot() -> bool:
+        names.append(f"{prefix}-{len(names)}")
+        quorum.make_topics(names[-1])
+        return max(stored.snapshots(), default=0) >= end
+
+    wait_until("there is a new snapshot", has_snapshot)
+    return names

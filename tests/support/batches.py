@@ -63,6 +63,17 @@ def read(data: bytes) -> Iterator[Record]:
         at = end
 
 
+def whole_batches(segment: bytes) -> bytes:
+    """A segment of a process that was killed, without the zeros that reserve room, and without half a batch."""
+    at = 0
+    while at + HEAD.size <= len(segment):
+        _, length, *_ = HEAD.unpack_from(segment, at)
+        if not 0 < length <= len(segment) - at - 12:
+            break
+        at += 12 + length
+    return segment[:at]
+
+
 def _records(base: int, content: bytes) -> Iterator[Record]:
     attributes, _, first_timestamp, _, _, _, _, count = BODY.unpack_from(content)
     assert attributes & 7 == 0, "a compressed batch"

@@ -19,13 +19,37 @@ from tests.support.wire import Wire
 
 def describe(ports: Iterable[int]) -> PartitionData | None:
     """The quorum of these controllers; None while nobody leads it."""
+    answer = _leaders_answer(ports)
+    return None if answer is None else answer.topics[0].partitions[0]
+
+
+def ports_of_voters(ports: Iterable[int]) -> dict[int, int]:
+    """Where the leader takes each voter to listen; empty while nobody leads."""
+    answer = _leaders_answer(ports)
+    return {} if answer is None else {node.node_id: node.listeners[0].port for node in answer.nodes}
+
+
+def _leaders_answer(ports: Iterable[int]) -> DescribeQuorumResponse | None:
     request = DescribeQuorumRequest([AskedTopic("__cluster_metadata", [AskedPartition(0)])])
     for port in ports:
         with suppress(OSError), Wire("127.0.0.1", port) as wire:
-            partition = wire.call(request, DescribeQuorumResponse, 2).topics[0].partitions[0]
-            if partition.error_code == ErrorCode.NONE:
-                return partition
+            answer = wire.call(request, DescribeQuorumResponse, 2)
+            if answer.topics[0].partitions[0].error_code == ErrorCode.NONE:
+                return answer
     return None
+
+
+def described(ports: Iterable[int]) -> PartitionData:
+    """The quorum of these controllers, once somebody leads it."""
+    found: list[PartitionData | None] = [None]
+
+    def has_leader() -> bool:
+        found[0] = describe(ports)
+        return found[0] is not None
+
+    wait_until("the quorum has a leader", has_leader)
+    assert found[0] is not None
+    return found[0]
 
 
 def wait_for_leader(ports: Iterable[int], other_than: int = 0) -> int:
