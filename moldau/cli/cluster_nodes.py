@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 
 import click
 
@@ -13,11 +14,13 @@ from moldau.client.admin import Cluster, Partition
 from moldau.client.balancing import CannotPlace, plan
 from moldau.client.config import Connection
 from moldau.client.reassignments import confined_topics, destinations, reassign, under_way
+from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.options import INT_MAX
 
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 LOOK_S = 0.5
 IDLE_LOOKS = 10  # the broker that is asked hears a little later than the controller that a move has ended
+ELECTION_LOOKS = 20
 NODE_ID = click.IntRange(0, INT_MAX)
 
 
@@ -38,7 +41,6 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
     from moldau.client.cluster_nodes import nodes
-    from moldau.core.base.errors import ConfigError
     from moldau.core.server.joining import Existing, next_id, settings_to_join
 
     found = nodes(connection)
@@ -87,6 +89,7 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     if runs:
         if node in voters and not _joins_by_itself(admin, node):
             take_vote(connection, node, voters[node])
+            _wait_until_it_observes(connection, node)
         message(f"node {node} has nothing any more: stop it, then run this command again")
         return
     if node in voters:
@@ -106,6 +109,20 @@ def _check_vote(admin: Cluster, node: int, voters: int, *, runs: bool) -> None:
             f"two controllers decide together: without node {node} the other one could not go on",
             hint=f"add a third one, or restart node {node} with -X {AUTO_JOIN}=false first",
         )
+
+
+def _wait_until_it_observes(connection: Connection, node: int) -> None:
+    """For some seconds at most. A node that was the active controller has to find the next one first.
+
+    Stopped before that it could not say that it goes, and would count as running for a while.
+    """
+    from moldau.client.wire_admin import quorum
+
+    for _ in range(ELECTION_LOOKS):
+        with suppress(MoldauError, OSError):  # nobody leads just now
+            if any(each.id == node and each.role == "observer" for each in quorum(connection).replicas):
+                return
+        time.sleep(LOOK_S)
 
 
 def _joins_by_itself(admin: Cluster, node: int) -> bool:

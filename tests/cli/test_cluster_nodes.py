@@ -15,6 +15,7 @@ from moldau.client.admin import Config, Partition, Topic
 from moldau.client.cluster_nodes import Nodes
 from moldau.client.reassignments import Reassignment
 from moldau.client.wire_admin import Quorum, Replica
+from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.fake_cluster import FakeCluster
 
 ADDRESSES = {1: ("here", 9092), 2: ("there", 9092), 3: ("gone", 9092)}
@@ -74,6 +75,24 @@ def test_one_that_runs_gives_everything_away_and_is_to_be_stopped(rig: Rig, caps
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
     assert rig.asked == [("move", {("t", 0): (1,)}), ("take vote", 2, "dir-2")]
     assert "stop it, then run this command again" in capsys.readouterr().err
+
+
+def test_the_active_controller_is_to_be_stopped_once_it_has_found_the_next(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    voters = rig.quorum()
+    others = replace(voters, leader=2, replicas=voters.replicas[1:])
+    found = replace(others, replicas=(*others.replicas, Replica(1, "dir-1", "observer", 9, 0)))
+    answers = [voters, None, others, found, found]
+
+    def quorum(_connection: object) -> Quorum:
+        if answer := answers.pop(0):
+            return answer
+        raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    monkeypatch.setattr(wire_admin, "quorum", quorum)
+    assert run(["cluster", "leave", "1", "--yes"]) == Exit.OK
+    assert answers == [found]
 
 
 def test_one_that_is_gone_is_forgotten(rig: Rig) -> None:

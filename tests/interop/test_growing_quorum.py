@@ -2,23 +2,37 @@
 
 from __future__ import annotations
 
+import operator
 import re
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
+from moldau.client.cluster_nodes import Nodes
+from moldau.client.cluster_nodes import nodes as nodes_of
 from moldau.client.config import Connection
 from moldau.client.wire_admin import quorum
 from moldau.core.base.properties import parse_properties
+from tests.support import history, payments
 from tests.support.admin import admin_client, make_topic
 from tests.support.broker import MoldauBroker
+from tests.support.load import CommittingConsumer, IdempotentProducer, commits_of, committed_offsets, read_all
 from tests.support.members import wait_until
+from tests.support.payers import ConfluentPayer
 from tests.support.ports import free_port
+from tests.support.transaction_history import Outcome
+from tests.support.transformer import EVERY_ABORT
+from tests.support.transforming import read_stable
 from tests.support.voters import wait_for_leader, wait_for_voters
 
 pytestmark = pytest.mark.slow
+
+TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
+FEW_PARTITIONS = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
 
 
 def test_controllers_join_a_broker_that_was_alone(tmp_path: Path) -> None:
@@ -55,55 +69,121 @@ def test_controllers_join_a_broker_that_was_alone(tmp_path: Path) -> None:
             node.kill()
 
 
-def test_nodes_join_leave_and_are_replaced(tmp_path: Path) -> None:
-    """As docs/cluster.md says: from one node to three, one is taken out, and one that is lost is replaced."""
-    nodes: list[MoldauBroker] = []
+class Load:
+    """Producers, transactions and a group that go on all the time. They are told the address of one node only."""
 
-    def bootstrap() -> str:
-        return ",".join(node.bootstrap for node in nodes if node.running)
+    def __init__(self, node: MoldauBroker, stack: ExitStack) -> None:
+        make_topic(node.bootstrap, TOPIC, PARTITIONS)
+        make_topic(node.bootstrap, PAYMENTS, PARTITIONS)
+        self._producer = IdempotentProducer(node, TOPIC, PARTITIONS, "producer", pause_s=0.005)
+        self._payer = ConfluentPayer(node, PAYMENTS, PARTITIONS, "payer")
+        self._member = CommittingConsumer(node, TOPIC, GROUP, "member")
+        for worker in (self._member, self._payer, self._producer):
+            worker.start()
+            stack.callback(worker.stop)
 
-    def moldau(*arguments: str) -> None:
-        assert run([*arguments, "-b", bootstrap()]) == Exit.OK
+    def _progress(self) -> tuple[int, ...]:
+        return self._producer.acknowledged, self._payer.committed, sum(self._member.acknowledged.values())
 
-    def one_more() -> MoldauBroker:
+    def gets_on(self) -> None:
+        """Until each of them has."""
+        before = self._progress()
+        wait_until("all clients get on", lambda: all(map(operator.gt, self._progress(), before)))
+
+    def problems(self, bootstrap: str) -> list[str]:
+        """Errors that clients passed on, and promises that were broken. They have stopped."""
+        log, reads = read_all(bootstrap, TOPIC, PARTITIONS), self._member.reads
+        resumed = committed_offsets(bootstrap, TOPIC, GROUP, PARTITIONS)
+        wanted = [number % EVERY_ABORT != EVERY_ABORT - 1 for number in range(len(self._payer.outcomes))]
+        assert [outcome is Outcome.COMMITTED for outcome in self._payer.outcomes] == wanted, self._payer.ended
+        return [
+            *(f"refused: {error}" for error in self._producer.refused),
+            *(f"read again: {place}" for place in self._member.rewinds),
+            *history.problems(self._producer.sends(), log, reads),
+            *history.group_problems(commits_of([self._member]), resumed, log, reads),
+            *payments.problems([self._payer.payer()], read_stable(bootstrap, PAYMENTS, PARTITIONS)),
+        ]
+
+
+class Growing:
+    """A cluster that is changed with the commands of docs/cluster.md."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self._directory, self._stack = directory, stack
+        self.nodes: dict[int, MoldauBroker] = {}
+
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(node.bootstrap for node in self.nodes.values() if node.running)
+
+    def moldau(self, *arguments: str) -> None:
+        assert run([*arguments, "-b", self.bootstrap]) == Exit.OK
+
+    def one_more(self) -> None:
         place = f"127.0.0.1:{free_port()}"
-        file = tmp_path / f"{len(nodes)}.properties"
+        file = self._directory / f"{len(self.nodes)}.properties"
         settings = {"controller.listener.names": "CONTROLLER", "node.id": "1"}
-        if nodes:
-            moldau("cluster", "join", "--controller", place, "--save", str(file))
+        if self.nodes:
+            self.moldau("cluster", "join", "--controller", place, "--save", str(file))
             settings = parse_properties(file.read_text())
-        node = MoldauBroker(tmp_path / settings["node.id"], settings)
+        id = int(settings["node.id"])
+        node = self.nodes[id] = MoldauBroker(self._directory / str(id), {**settings, **FEW_PARTITIONS})
         node.more_listeners.append(f"CONTROLLER://{place}")
+        self._stack.callback(node.kill)
         node.start()
-        nodes.append(node)
-        wait_until("it votes", lambda: int(settings["node.id"]) in voters())
-        return node
+        wait_until("it votes", lambda: id in self.voters())
 
-    def voters() -> set[int]:
-        return {each.id for each in quorum(Connection.build(bootstrap(), "")).replicas if each.role != "observer"}
+    def voters(self) -> set[int]:
+        return {each.id for each in quorum(Connection.build(self.bootstrap, "")).replicas if each.role != "observer"}
 
-    try:
-        first = one_more()
-        make_topic(first.bootstrap, "orders", 3)
-        second, third = one_more(), one_more()
-        plan = str(tmp_path / "plan.json")
-        moldau("reassign", "plan", "--replication-factor", "3", "--save", plan)
-        moldau("reassign", "apply", plan, "--yes")
-        wait_until("all have all", lambda: run(["cluster", "health", "-b", bootstrap()]) == Exit.OK)
+    def wait_until_all_know(self, fact: Callable[[Nodes], bool]) -> None:
+        asked = [Connection.build(each, "") for each in self.bootstrap.split(",")]
+        wait_until("all nodes know it", lambda: all(fact(nodes_of(each)) for each in asked))
 
-        third.kill()  # for good
-        one_more()
-        moldau("cluster", "leave", "3", "--yes")
-        assert voters() == {1, 2, 4}
+    def wait_until_healthy(self) -> None:
+        wait_until("it is healthy", lambda: run(["cluster", "health", "-b", self.bootstrap]) == Exit.OK)
 
-        one_more()
-        moldau("cluster", "leave", "1", "--yes")
-        first.stop()
-        moldau("cluster", "leave", "1", "--yes")
-        assert voters() == {2, 4, 5}
-        moldau("cluster", "health")
-        partitions = admin_client(second.bootstrap).list_topics("orders", timeout=30).topics["orders"].partitions
-        assert all(sorted(part.replicas) == sorted(part.isrs) == [2, 4, 5] for part in partitions.values())
-    finally:
-        for node in nodes:
-            node.kill()
+
+def test_nodes_join_leave_and_restart_under_load(tmp_path: Path) -> None:
+    """From one node to three; one that is lost is replaced, the first one is retired, the rest restart in turn.
+
+    Clients see nothing but what they retry by themselves.
+    """
+    with ExitStack() as stack:
+        cluster = Growing(tmp_path, stack)
+        cluster.one_more()
+        with ExitStack() as clients:
+            load = Load(cluster.nodes[1], clients)
+            load.gets_on()
+            cluster.one_more()
+            cluster.one_more()
+            plan = str(tmp_path / "plan.json")
+            cluster.moldau("reassign", "plan", "--replication-factor", "3", "--save", plan)
+            cluster.moldau("reassign", "apply", plan, "--yes")
+            cluster.wait_until_healthy()
+            load.gets_on()
+
+            cluster.nodes[3].kill()  # for good
+            cluster.one_more()
+            cluster.moldau("cluster", "leave", "3", "--yes")
+            assert cluster.voters() == {1, 2, 4}
+
+            cluster.one_more()
+            cluster.moldau("cluster", "leave", "1", "--yes")
+            assert cluster.nodes[1].stop() == 0
+            cluster.wait_until_all_know(lambda known: 1 in known.away)
+            cluster.moldau("cluster", "leave", "1", "--yes")
+            assert cluster.voters() == {2, 4, 5}
+            cluster.wait_until_all_know(lambda known: set(known.brokers) == {2, 4, 5})
+            load.gets_on()
+
+            for id in (2, 4, 5):
+                cluster.nodes[id].restart()
+                cluster.wait_until_healthy()
+                load.gets_on()
+        assert load.problems(cluster.bootstrap) == []
+        topics = admin_client(cluster.bootstrap).list_topics(timeout=30).topics
+        assert {TOPIC, "__consumer_offsets", "__transaction_state"} <= set(topics)
+        assert {tuple(sorted(part.replicas)) for each in topics.values() for part in each.partitions.values()} == {
+            (2, 4, 5)
+        }
