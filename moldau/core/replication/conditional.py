@@ -51,9 +51,13 @@ class ConditionalLog:
         in_background: InBackground,
         *,
         at_once: bool = True,
+        has_time: bool = True,
         standby: Standby | None = None,
     ) -> None:
-        """`at_once`: load all of it now, since nobody is served yet. `standby`: what this broker knew as a follower."""
+        """`at_once`: load all of it now, since nobody is served yet. `has_time`: for a slice in this turn of the loop.
+
+        `standby`: what this broker knew as a follower.
+        """
         self._log = partition_log
         self._in_background = in_background
         if standby is None or standby.log is not partition_log:
@@ -61,7 +65,8 @@ class ConditionalLog:
         self.index, self._keeper, slices = standby.take_over()
         self._refusal: Refusal | None = _LOADING
         self._end_offset = partition_log.end_offset
-        while self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
+        has_time = has_time or not partition_log.end_offset  # a new topic takes records at once
+        while has_time and self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
             pass
         if self._refusal is _LOADING:
             in_background(_nothing, partial(self._load_on, slices))

@@ -24,6 +24,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.replication.peers import Peers
 from moldau.core.replication.refused import RefusedBatches
 from moldau.core.replication.standby import Standby
+from moldau.core.replication.turns import Turns
 
 if TYPE_CHECKING:
     from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
@@ -63,6 +64,7 @@ class Replicas:
         "on_placed",
         "peers",
         "refused",
+        "turns",
     )
 
     def __init__(
@@ -80,6 +82,7 @@ class Replicas:
         self.peers: Peers | None = None  # the other brokers; there before the first image, or never
         self.followed: dict[tuple[bytes, int], Follower] = {}  # partitions that others lead, by topic id and index
         self.gates: Gates | None = None  # for topics whose records are looked at; there from the start on, or never
+        self.turns: Turns | None = None  # for reading the versions of keys; the same
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RefusedBatches()
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
@@ -353,6 +356,7 @@ class Replicas:
                 len(topic.partitions),
                 in_background,
                 at_once=self._starting,
+                has_time=self._starting or self.turns is None or self.turns.has_time(),
                 standby=self._standbys.pop((topic.id, index), None),
             )
         if home is not None and not home.offline:
@@ -372,8 +376,10 @@ class Replicas:
         home = self.directories.home(topic, index)
         if home is None or home.offline:
             done(None, FileNotFoundError(f"{topic}-{index}"))
-        else:
+        elif (turns := self.turns) is None:
             home.in_background(work, done)
+        else:
+            home.in_background(work, lambda result, failure: turns.run(partial(done, result, failure)))
 
     def _log_of(self, image: ClusterImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
         config = self._config_of(image, topic.name)

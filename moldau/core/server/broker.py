@@ -40,6 +40,7 @@ from moldau.core.replication.gate import Gates
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peers import Peers
 from moldau.core.replication.replicas import Replicas
+from moldau.core.replication.turns import Turns
 from moldau.core.server import kafka_keys
 from moldau.core.server.admission import Admissions
 from moldau.core.server.answer_cache import AnswerCache
@@ -147,6 +148,7 @@ class Broker:
         self.live.on_change.append(self._settings_changed)
         self.replicas = Replicas(config.node_id, self.directories, self.view.log_config)
         self.replicas.gates = Gates(self._recoder, self._clock, config.recoder_bytes_max)
+        self.replicas.turns = Turns(self._clock.monotonic_ms, self._soon)
         self.replicas.peers = Peers(
             config.node_id,
             self._links,

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
+from collections.abc import Callable
 from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
 
-from moldau.core.base.errors import ErrorCode
-from moldau.core.log.config import PAGE_CACHE, LogConfig
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.config import KEY_VERSION, PAGE_CACHE, LogConfig
 from moldau.core.log.directories import LogDirectories
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata import topics
@@ -22,9 +24,11 @@ from moldau.core.replication.follower import Follower
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peers import PAGE_CACHE as PAGE_CACHE_PURPOSE
 from moldau.core.replication.replicas import DEPARTED_MS, Replicas
+from moldau.core.replication.turns import Turns
 from tests.support.images import created, replayed, with_brokers, with_topics
 from tests.support.log_rig import ROOT, Rig, append
 from tests.support.replica_simulation import TOPIC, Simulation, Wire
+from tests.support.versioned import versioned_batch
 
 NODE = 1
 
@@ -403,6 +407,37 @@ def test_a_replica_that_stays_as_the_only_one_lets_its_old_records_go(node: Node
     append(node.log("orders"), [b"a"], 1)
     node.rig.settle()
     assert node.log("orders").committed_offset == 1
+
+
+def test_partitions_with_versions_share_the_time_of_a_turn(node: Node) -> None:
+    """The clock goes on by two milliseconds at each look."""
+    due: list[Callable[[], None]] = []
+    node.configs["events"] = LogConfig(append_condition=KEY_VERSION)
+    image = with_topics(NewTopic("events", 7, 1))
+
+    def take_over() -> None:
+        due.clear()
+        node.replicas.turns = Turns(itertools.count(0, 2).__next__, due.append)
+        node.apply(with_brokers())
+        node.apply(image)
+
+    def loaded() -> int:
+        batch = versioned_batch([("a", 1)])
+        outcomes = [node.partition("events", index).appends.append(batch, 0) for index in range(7)]
+        node.rig.settle()
+        return sum(not isinstance(each, Refusal) or each.code != ErrorCode.NOT_LEADER_OR_FOLLOWER for each in outcomes)
+
+    take_over()
+    assert loaded() == 7  # they are new
+    for index, key in itertools.product(range(7), range(50)):  # a partition takes only the keys that belong to it
+        node.partition("events", index).appends.append(versioned_batch([(str(key), 1)]), 0)
+    node.restart()
+    take_over()
+    counts = [loaded()]
+    while due:
+        due.pop()()
+        counts.append(loaded())
+    assert counts[:4] == [2, 4, 6, 7]
 
 
 def test_a_follower_changes_its_stream_with_the_durability_of_its_topic(monkeypatch: pytest.MonkeyPatch) -> None:

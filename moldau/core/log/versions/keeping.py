@@ -35,6 +35,7 @@ CHUNK_KEYS = 2_048  # about a millisecond
 SPARE_ENTRIES = 65_536  # of a file, beyond twice the index
 
 SLICE_BYTES = 64 * KIB  # of the log, replayed at once
+RECORD_BYTES = 64  # what a record counts at least: compressed, it takes no less time
 WINDOW_BYTES = MIB  # of the file, read at once
 
 UNREAD = -1  # what was saved is still to be read
@@ -149,7 +150,7 @@ class VersionKeeper:
                 self.replayed += following - self.offset
                 self.offset = following
                 index.settle(following)
-                left -= len(batch)
+                left -= max(len(batch), RECORD_BYTES * (header[LAST_OFFSET_DELTA] + 1))
                 if left <= 0:
                     left = SLICE_BYTES
                     yield

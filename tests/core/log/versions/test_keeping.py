@@ -42,6 +42,18 @@ def test_a_start_replays_what_was_written_since_the_last_round(monkeypatch: pyte
     assert conditional(rig).index.entries() == expected
 
 
+def test_compressed_records_make_a_slice_no_longer(monkeypatch: pytest.MonkeyPatch) -> None:
+    rig = Rig()
+    appends = conditional(rig)
+    for number in range(4):
+        claims = [("a", 100 * number + version) for version in range(1, 101)]
+        assert appends.append(versioned_batch(claims, compression="gzip"), 1) == 100 * number
+    rig.settle()
+    monkeypatch.setattr(keeping, "SLICE_BYTES", 100 * keeping.RECORD_BYTES)
+    keeper = keeping.VersionKeeper(rig.log(), VersionIndex(0, 1), rig.chores.submit)
+    assert [keeper.offset for _ in keeper.load_slices()] == [100, 200, 300, 400]
+
+
 def path(rig: Rig) -> str:
     return f"{rig.log().directory}/{VERSIONS_FILE}"
 
