@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from moldau.core.server.config import STANDARD_AUTHORIZER
 from tests.support.certificates import Site
 from tests.support.cluster import Cluster, SideBySide
 from tests.support.members import wait_until
+from tests.support.process import children_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
@@ -93,4 +96,9 @@ def test_brokers_side_by_side_on_one_machine(tmp_path: Path) -> None:
         assert sorted(produce(node.bootstrap, 0, EACH)) == list(range(EACH))
         partitions = admin.list_topics(TOPIC, 60).topics[TOPIC].partitions.values()
         assert {partition.leader for partition in partitions} == {1, 2}
+        ports = {id: broker.port for id, broker in admin.list_topics(timeout=60).brokers.items()}
+        assert ports == {1: node.port + 2, 2: node.port + 3}
+        os.kill(children_of(node.pid)[1], signal.SIGKILL)
+        # Where the next process has registered first, the controller refuses what it is told.
+        wait_until("the supervisor tells the controller", lambda: "told that broker 2 has ended" in node.log_tail(200))
         assert sorted(consume(node.bootstrap, EACH)) == list(range(EACH))

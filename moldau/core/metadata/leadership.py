@@ -111,10 +111,10 @@ def leads_any(image: ClusterImage, broker_id: int) -> bool:
     return any(partition.leader == broker_id for topic in image.topics_by_id.values() for partition in topic.partitions)
 
 
-def leads_for_others(image: ClusterImage, broker_id: int) -> bool:
-    """Whether a broker leads some partition that others have in sync."""
+def holds_up_others(image: ClusterImage, broker_id: int) -> bool:
+    """Whether a broker is in sync somewhere beside others: they could lead in its place, or need not wait for it."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
-    return any(partition.leader == broker_id and len(partition.isr) > 1 for partition in partitions)
+    return any(broker_id in partition.isr and len(partition.isr) > 1 for partition in partitions)
 
 
 def _as_it_is(_partition: PartitionImage) -> Target:

@@ -139,7 +139,8 @@ class Membership:
             answer.complete(BrokerHeartbeatResponse(error_code=refused.code))
             return answer
         fenced = writer.latest.brokers[request.broker_id].fenced
-        if fenced and self.evidence is not None and not self.evidence.lives(broker):
+        # Who tells of a broker's end wants it fenced: that is no sign of life.
+        if fenced and not request.want_fence and self.evidence is not None and not self.evidence.lives(broker):
             answer.complete(BrokerHeartbeatResponse(is_fenced=True))
             return answer
         session = self._sessions.heard(broker, request.current_metadata_offset, self._clock.monotonic_ms())

@@ -17,7 +17,7 @@ from moldau.core.metadata.controller import Controller
 from moldau.core.metadata.evidence import Evidence
 from moldau.core.metadata.features import METADATA_VERSION, SUPPORTED, hint_to_join, unserved
 from moldau.core.metadata.image import EndpointImage
-from moldau.core.metadata.leadership import leads_for_others
+from moldau.core.metadata.leadership import holds_up_others
 from moldau.core.net.links import Address, Links
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
@@ -102,7 +102,7 @@ class Member:
         return image.offset >= self.life.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
-        """The epoch in which an ended process of this broker leads what others could lead, or -1.
+        """The epoch in which an ended process of this broker counts as in sync beside others, or -1.
 
         It has ended if it had a directory of this one: only one process at a time can lock that.
         """
@@ -111,7 +111,7 @@ class Member:
         if known is None or known.fenced or known.incarnation_id == self._incarnation_id:
             return -1
         ended = not self._directories.isdisjoint(known.directories)
-        return known.epoch if ended and leads_for_others(image, known.id) else -1
+        return known.epoch if ended and holds_up_others(image, known.id) else -1
 
     def _may_vote(self) -> bool:
         """Whether the cluster takes this node as it is: its features are served here, and its broker is registered."""
@@ -133,6 +133,12 @@ class Member:
     def knows_controller(self) -> bool:
         """Whether some node is known to be the active controller."""
         return self._active() is not None
+
+    @property
+    def other_controller(self) -> Address | None:
+        """Where the active controller is, if it is another node."""
+        active = self._active()
+        return active if isinstance(active, Address) else None
 
     def _active(self) -> Address | Here | None:
         if self._controller.writer.active:

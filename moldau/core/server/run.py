@@ -29,14 +29,15 @@ EXIT_FAILED = 1
 
 
 LOOK_S = 0.1  # how often a start that is told to stop is looked at
+NOTE_S = 0.5  # how often a supervised broker looks whether its note is still true
 
 log = logging.getLogger("moldau.server")
 
 
-def serve(settings: Mapping[str, str], on_ready: Callable[[], None] | None = None) -> int:
+def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = None) -> int:
     """Run a broker with `settings` (texts by Kafka's key) until SIGTERM or SIGINT; returns the exit code.
 
-    `on_ready` is told when it serves, in the place of the line that says so.
+    `report` is a supervisor's: it is told when the broker serves, in the place of the line that says so.
     Raises ConfigError and StorageError for what cannot be started; nothing was changed on the disk then, but for
     a fresh directory that may have been formatted.
     """
@@ -45,7 +46,7 @@ def serve(settings: Mapping[str, str], on_ready: Callable[[], None] | None = Non
     logs.set_up(broker.log_format, broker.log_level, sys.stderr, broker.node_id)
     if not broker.shared_endpoints():
         _warn_of_left_out(broker)
-    return with_init(lambda: _run(configs, on_ready)) if is_first_process() else _run(configs, on_ready)
+    return with_init(lambda: _run(configs, report)) if is_first_process() else _run(configs, report)
 
 
 def _warn_of_left_out(config: BrokerConfig) -> None:
@@ -66,15 +67,17 @@ def serve_side_by_side(settings: Mapping[str, str], count: int) -> int:
     Raises ConfigError.
     """
     # A single broker does not wait for these.
+    from moldau.core.server.ended import tell_of_end
     from moldau.core.server.side_by_side import check_for_left_out, cluster_id_of, settings_side_by_side
-    from moldau.core.server.supervisor import supervise
+    from moldau.core.server.supervisor import Supervised, supervise
 
     config = configs_from(settings).broker
     logs.set_up(config.log_format, config.log_level, sys.stderr, config.node_id)
     every = settings_side_by_side(settings, count, cluster_id_of(config))
     check_for_left_out(config, count)
     addresses = ", ".join(map(str, config.endpoints()))
-    return supervise([partial(serve, each) for each in every], lambda: _say_ready(config, addresses))
+    brokers = [Supervised(int(each["node.id"]), partial(serve, each), partial(tell_of_end, each)) for each in every]
+    return supervise(brokers, lambda: _say_ready(config, addresses))
 
 
 def _say_ready(config: BrokerConfig, addresses: str) -> None:
@@ -85,11 +88,11 @@ def _say_ready(config: BrokerConfig, addresses: str) -> None:
     print(ready, file=sys.stderr, flush=True)  # noqa: T201 - see above
 
 
-def _run(configs: Configs, on_ready: Callable[[], None] | None) -> int:
+def _run(configs: Configs, report: Callable[[str], None] | None) -> int:
     allow_many_files()
     keep_freed_memory()
     with asyncio.Runner(loop_factory=loop_factory(configs.broker.loop)) as runner:
-        return runner.run(_serve(configs, on_ready))
+        return runner.run(_serve(configs, report))
 
 
 def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
@@ -105,7 +108,7 @@ def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
     return asyncio.new_event_loop
 
 
-async def _serve(configs: Configs, on_ready: Callable[[], None] | None) -> int:
+async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
     tell = notifier()
     broker = Broker(configs)
     stop = asyncio.Event()
@@ -125,11 +128,11 @@ async def _serve(configs: Configs, on_ready: Callable[[], None] | None) -> int:
     control = Control(lambda: broker.directories.opened, broker.state)
     await control.listen(broker.directories.metadata.path)
     addresses = ", ".join(str(endpoint) for endpoint in broker.endpoints)
-    if on_ready is None:
+    if report is None:
         _say_ready(configs.broker, addresses)
     else:
         log.info("serving %s", addresses)
-        on_ready()
+        _keep_note(broker, report, None)
     tell.send(READY, f"STATUS=serving {addresses}")
     tell.keep_alive(loop)
     console = ConsoleProcess(configs.broker, broker.endpoints)
@@ -145,6 +148,16 @@ async def _serve(configs: Configs, on_ready: Callable[[], None] | None) -> int:
     clean = await broker.stop()
     tell.close()
     return EXIT_OK if clean and not failed else EXIT_FAILED
+
+
+def _keep_note(broker: Broker, report: Callable[[str], None], last: str | None) -> None:
+    """Let the supervisor know whom to tell if this process dies."""
+    from moldau.core.server.ended import note_of
+
+    note = note_of(broker.member.life.epoch, broker.member.other_controller)
+    if note != last:
+        report(note)
+    asyncio.get_running_loop().call_later(NOTE_S, _keep_note, broker, report, note)
 
 
 async def _started(broker: Broker, stop: asyncio.Event) -> bool:

@@ -1,7 +1,8 @@
 """Several brokers of one machine, each a process, under one that looks after them.
 
-One that dies is started again. A stop ends all of them. A broker that cannot even start ends the others, as its error
-would end a single one. Never here: what the brokers' settings are (`side_by_side.py`), and anything of a broker.
+One that dies is started again, and the controller is told at once. A stop ends all of them. A broker that cannot even
+start ends the others, as its error would end a single one. Never here: what the brokers' settings are
+(`side_by_side.py`), how the controller is told (`ended.py`), and anything of a broker.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from moldau.core.server.notify import ALIVE, READY, STOPPING, notifier
 
@@ -25,16 +27,27 @@ LAST_S = 10.0  # how long the first broker waits for the others to stop
 STEADY_S = 60.0  # who ran for so long is started again at once
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 STOPS = (signal.SIGTERM, signal.SIGINT)
+READ_BYTES = 65536
 
-# Runs one broker until its end, and calls its argument once it serves; the exit status.
-Run = Callable[[Callable[[], None]], int]
+
+class Supervised(NamedTuple):
+    """One broker.
+
+    `run` runs it until its end, and gives the exit status. It calls its argument once it serves, with a note of one
+    line, and again for a newer note. When it dies, `died` gets the last one, unless that is empty, in a process of its
+    own.
+    """
+
+    id: int
+    run: Callable[[Callable[[str], None]], int]
+    died: Callable[[str], None]
 
 
 class _Child:
     """One broker's process: `pid` is 0 while there is none."""
 
-    def __init__(self, run: Run) -> None:
-        self.run = run
+    def __init__(self, broker: Supervised) -> None:
+        self.broker = broker
         self.pid = 0
         self.ready = False
         self.was_ready = False  # in this process or one before it
@@ -42,6 +55,7 @@ class _Child:
         self.due = 0.0
         self._wait_s = 0.0
         self._reports = -1
+        self._said = b""  # its last note, and the beginning of the next
 
     def fork(self) -> bool:
         """Begin its process; True in that process."""
@@ -51,7 +65,7 @@ class _Child:
         if self.pid:
             os.close(writing)
             os.set_blocking(reading, False)
-            self._reports, self.ready, self.started = reading, False, time.monotonic()
+            self._reports, self._said, self.ready, self.started = reading, b"", False, time.monotonic()
             return False
         os.close(reading)
         self._reports = writing
@@ -61,19 +75,34 @@ class _Child:
                 os.kill(os.getpid(), signal.SIGTERM)
         return True
 
-    def report(self) -> None:
+    def report(self, note: str) -> None:
         """In its process: it serves."""
-        os.write(self._reports, b"1")
+        with contextlib.suppress(BrokenPipeError):  # the supervisor has gone: so does this process
+            os.write(self._reports, f"{note}\n".encode())
 
     def look(self) -> None:
-        """Whether it has said that it serves."""
-        if self.pid and not self.ready:
+        """Whether it has said that it serves, and what else."""
+        if self.pid:
             with contextlib.suppress(BlockingIOError):
-                self.ready = os.read(self._reports, 1) == b"1"
+                lines = (self._said + os.read(self._reports, READ_BYTES)).split(b"\n")
+                self._said = b"\n".join(lines[-2:])
+                self.ready = len(lines) > 1
                 self.was_ready |= self.ready
+
+    def mourn(self) -> None:
+        """It has died: pass its last note on. The supervisor waits for no network."""
+        note = self._said.rpartition(b"\n")[0].decode()
+        if note and not os.fork():
+            try:
+                self.broker.died(note)
+            except Exception:
+                log.exception("the end of broker %d could not be told", self.broker.id)
+            finally:
+                os._exit(0)
 
     def ended(self) -> float:
         """Its process is gone; how long to wait for the next one."""
+        self.look()
         os.close(self._reports)
         steady = time.monotonic() - self.started > STEADY_S
         self._wait_s = AGAIN_FIRST_S if steady else min(max(2 * self._wait_s, AGAIN_FIRST_S), AGAIN_MOST_S)
@@ -81,16 +110,17 @@ class _Child:
         return self._wait_s
 
 
-def supervise(runs: Sequence[Run], say_ready: Callable[[], None]) -> int:
+def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> int:
     """Run every broker until SIGTERM or SIGINT; the exit status. No thread may run yet.
 
     `say_ready` is called once all of them serve. The first one is stopped last: the others need its controller until
-    then.
+    then. A terminal that closes ends them, as it ends a single broker.
     """
+    stops = {*STOPS, signal.SIGHUP} if os.isatty(0) else {*STOPS}
     watched = {*STOPS, signal.SIGHUP, signal.SIGCHLD}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # what comes from now on waits for `sigtimedwait`
     tell = notifier()
-    children = [_Child(run) for run in runs]
+    children = [_Child(broker) for broker in brokers]
     stopping = last_told = said = False
     status, alive_due, last_due = 0, 0.0, 0.0
     while not stopping or any(child.pid for child in children):
@@ -99,7 +129,7 @@ def supervise(runs: Sequence[Run], say_ready: Callable[[], None]) -> int:
             if not stopping and not child.pid and now >= child.due and child.fork():
                 signal.pthread_sigmask(signal.SIG_SETMASK, before)
                 tell.close()
-                return child.run(child.report)
+                return child.broker.run(child.report)
             child.look()
         if not said and not stopping and all(child.ready for child in children):
             said = True
@@ -112,12 +142,12 @@ def supervise(runs: Sequence[Run], say_ready: Callable[[], None]) -> int:
             last_told = True
             _pass_on(children[:1], signal.SIGTERM)
         heard = signal.sigtimedwait(watched, LOOK_S)
-        if heard is not None and heard.si_signo == signal.SIGHUP:
-            _pass_on(children, signal.SIGHUP)
-        elif heard is not None and heard.si_signo in STOPS and not stopping:
+        if heard is not None and heard.si_signo in stops and not stopping:
             stopping, last_due = True, now + LAST_S
             _pass_on(children[1:], signal.SIGTERM)
             tell.send(STOPPING, "STATUS=stopping")
+        elif heard is not None and heard.si_signo == signal.SIGHUP and not stopping:
+            _pass_on(children, signal.SIGHUP)
         for child, code in _gone(children):
             wait_s = child.ended()
             if stopping:
@@ -126,7 +156,8 @@ def supervise(runs: Sequence[Run], say_ready: Callable[[], None]) -> int:
                 stopping, last_told, status = True, True, code or 1
                 _pass_on(children, signal.SIGTERM)
             else:
-                log.error("a broker ended with %d: starting it again in %.1f s", code, wait_s)
+                log.error("broker %d ended with %d: starting it again in %.1f s", child.broker.id, code, wait_s)
+                child.mourn()
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
     tell.close()
     return status

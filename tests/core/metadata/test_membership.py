@@ -303,6 +303,18 @@ def test_a_broker_whose_address_refuses_returns_with_its_second_heartbeat() -> N
     assert node.controller.image.brokers[2].live
 
 
+def test_who_tells_of_an_end_is_not_taken_for_the_broker() -> None:
+    """Else its address would count as one that misleads."""
+    node, links = watched()
+    membership = node.controller.membership
+    two = BrokerEpoch(2, node.controller.image.brokers[2].epoch)
+    membership.connection_lost(two)
+    links.answer(LinkFailure.REFUSED)
+    node.log.sync()
+    assert answer(node, membership.heartbeat(BrokerHeartbeatRequest(*two, two.epoch, want_fence=True))).is_fenced
+    assert beat(node, 2).is_fenced  # was on its way
+
+
 def watched() -> tuple[Node, FakeLinks]:
     node, links = cluster(), FakeLinks()
     membership = node.controller.membership

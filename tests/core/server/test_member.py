@@ -114,9 +114,9 @@ def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
 
         (own,) = image.brokers[1].directories
         introduce(own)
-        assert member.life.predecessor() == -1  # nobody else could lead anything
+        assert member.life.predecessor() == -1  # nobody waits for it
         topic = bytes([7] * 16)
-        partition = PartitionRecord(0, topic, [1, 2], [1, 2], leader=1, directories=[own, own])
+        partition = PartitionRecord(0, topic, [1, 2], [1, 2], leader=2, directories=[own, own])
         broker.on_loop(lambda: controller.writer.append([TopicRecord(name="t", topic_id=topic), partition]))
         wait_until("the topic is there", lambda: "t" in controller.image.topics_by_name)
         assert member.life.predecessor() == image.brokers[1].epoch

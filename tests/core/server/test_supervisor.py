@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pty
 import signal
 import subprocess
 import sys
@@ -13,11 +14,11 @@ import pytest
 
 from tests.support.members import wait_until
 
-# Each "broker" appends its pid to a file, says that it serves, and waits for SIGTERM.
+# Each "broker" appends its pid to a file, says that it serves, and waits for SIGTERM. Notes of dead ones are printed.
 SCRIPT = """
 import os, signal, sys
 from functools import partial
-from moldau.core.server.supervisor import supervise
+from moldau.core.server.supervisor import Supervised, supervise
 
 def run(path, code, ready):
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
@@ -25,21 +26,25 @@ def run(path, code, ready):
         file.write(f"{os.getpid()}\\n")
     if code:
         return code
-    ready()
+    ready("an older note")
+    ready(f"note of {os.getpid()}")
+    open(f"{path}.noted", "w").close()
     while True:
         signal.pause()
 
 runs = [partial(run, path, int(code)) for path, code in (each.split("=") for each in sys.argv[1:])]
-sys.exit(supervise(runs, lambda: print("all serve", flush=True)))
+brokers = [Supervised(1, each, partial(print, flush=True)) for each in runs]
+sys.exit(supervise(brokers, lambda: print("all serve", flush=True)))
 """
 
 
 class Supervised:
     """A supervisor over a process for each file; the file's number is the status that the process ends with."""
 
-    def __init__(self, **files: int) -> None:
+    def __init__(self, stdin: int = subprocess.DEVNULL, /, **files: int) -> None:
         self.process = subprocess.Popen(
             [sys.executable, "-c", SCRIPT, *(f"{path}={code}" for path, code in files.items())],
+            stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
             text=True,
@@ -74,13 +79,26 @@ def test_who_dies_is_started_again_and_all_end_together(tmp_path: Path, started:
     started.append(supervised)
     assert supervised.line() == "all serve\n"
     (victim,) = pids(second)
+    wait_until("it has left its note", (tmp_path / "b.noted").exists)
     os.kill(victim, signal.SIGKILL)
+    assert supervised.line() == f"note of {victim}\n"
     wait_until("another process has taken its place", lambda: len(pids(second)) == 2)
     assert len(pids(first)) == 1
     supervised.process.send_signal(signal.SIGTERM)
     assert supervised.end() == 0
     for pid in (*pids(first), *pids(second)):
         assert not Path(f"/proc/{pid}").exists()
+
+
+def test_a_terminal_that_closes_ends_all(tmp_path: Path, started: list[Supervised]) -> None:
+    ours, theirs = pty.openpty()
+    supervised = Supervised(theirs, **{str(tmp_path / "a"): 0, str(tmp_path / "b"): 0})
+    started.append(supervised)
+    assert supervised.line() == "all serve\n"
+    os.close(theirs)
+    os.close(ours)
+    supervised.process.send_signal(signal.SIGHUP)
+    assert supervised.end() == 0
 
 
 def test_one_that_cannot_start_ends_the_others(tmp_path: Path, started: list[Supervised]) -> None:

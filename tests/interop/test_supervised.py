@@ -1,0 +1,54 @@
+"""Apache Kafka's controller hears from Moldau that a broker has died, and does not wait for its session."""
+
+from __future__ import annotations
+
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.support import tools
+from tests.support.admin import admin_client, make_topic
+from tests.support.broker import MoldauBroker
+from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, SideBySide
+from tests.support.members import wait_until
+from tests.support.peer import ApacheKafka
+from tests.support.process import children_of
+
+pytestmark = [pytest.mark.peer, pytest.mark.slow]
+
+
+def test_it_is_told_by_the_supervisor_or_by_the_next_process(tmp_path: Path) -> None:
+    """Its sessions outlast the test. Broker 2 is supervised; broker 3 is started again by hand, and only follows."""
+    tools.need_peer()
+    kafka = ApacheKafka(tmp_path / "kafka", {"broker.session.timeout.ms": "3600000"})
+    kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+    configs = {
+        "process.roles": "broker",
+        "moldau.cluster.id": CLUSTER_ID,
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.voters": f"1@{kafka.controller_address}",
+    }
+    supervised = SideBySide(tmp_path / "2", {**configs, "node.id": "2"}, brokers=1)
+    single = MoldauBroker(tmp_path / "3", {**configs, "node.id": "3"})
+
+    def live() -> set[int]:
+        return set(admin_client(kafka.bootstrap).list_topics(timeout=30).brokers)
+
+    try:
+        for node in (kafka, supervised, single):
+            node.start()
+        make_topic(single.bootstrap, "orders", replicas=[(1, 3)])
+        wait_until("all are there", lambda: live() == {1, 2, 3})
+
+        os.kill(children_of(supervised.pid)[0], signal.SIGKILL)  # it has no partition: its next process says nothing
+        wait_until("broker 2 is fenced", lambda: live() == {1, 3})
+
+        single.kill()
+        single.launch()
+        wait_until("broker 3 is fenced", lambda: live() == {1})
+    finally:
+        supervised.stop()
+        for node in (single, kafka):
+            node.kill()
