@@ -104,11 +104,18 @@ def test_which_replicas_count(partition: PartitionImage, behind: str) -> None:
 
 @pytest.mark.slow
 def test_a_broker_that_was_away_first_catches_up(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
+    cluster, leaders_port = Cluster(tmp_path), free_port()
+    cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{leaders_port}"
+
+    def under_replicated() -> float:
+        page = Samples(ask("127.0.0.1", leaders_port, "/metrics").body)
+        return page.get("kafka_server_replicamanager_underreplicatedpartitions")
+
     with cluster:
         make_topic(cluster.bootstrap, "orders", 8, replicas=[(1, 2, 3)] * 8)
         back = cluster.nodes[3]
         back.stop()
+        wait_until("the leader counts what is missing", lambda: under_replicated() == 8)
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
         for number in range(20_000):
             producer.produce("orders", bytes(500), partition=number % 8)
@@ -121,6 +128,7 @@ def test_a_broker_that_was_away_first_catches_up(tmp_path: Path) -> None:
         with Wire(back.host, back.port) as wire:
             topics = wire.call(MetadataRequest([MetadataRequestTopic(name="orders")]), MetadataResponse, 12).topics
         assert all(3 in partition.isr_nodes for partition in topics[0].partitions)
+        wait_until("nothing is missing", lambda: under_replicated() == 0)
 
 
 def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Path) -> None:
