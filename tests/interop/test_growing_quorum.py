@@ -32,7 +32,11 @@ from tests.support.voters import wait_for_leader, wait_for_voters
 pytestmark = pytest.mark.slow
 
 TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
-FEW_PARTITIONS = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
+CONFIGS = {
+    "offsets.topic.num.partitions": "3",
+    "transaction.state.log.num.partitions": "3",
+    "broker.heartbeat.interval.ms": "500",  # a stop waits for a heartbeat of each other broker
+}
 
 
 def test_controllers_join_a_broker_that_was_alone(tmp_path: Path) -> None:
@@ -127,7 +131,7 @@ class Growing:
             self.moldau("cluster", "join", "--controller", place, "--save", str(file))
             settings = parse_properties(file.read_text())
         id = int(settings["node.id"])
-        node = self.nodes[id] = MoldauBroker(self._directory / str(id), {**settings, **FEW_PARTITIONS})
+        node = self.nodes[id] = MoldauBroker(self._directory / str(id), {**settings, **CONFIGS})
         node.more_listeners.append(f"CONTROLLER://{place}")
         self._stack.callback(node.kill)
         node.start()
