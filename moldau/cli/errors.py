@@ -67,8 +67,8 @@ _HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOO
 _HINT_TLS_OR_LOGIN = "something listens there; if it wants TLS or a login, --command-config FILE gives them"
 _HINT_LONGER_TIMEOUT = "--timeout SECONDS waits longer; `moldau doctor -b HOST:PORT` looks for what is wrong"
 _HINT_ADVERTISED = (
-    "set advertised.listeners of the broker to an address that its clients can reach; `moldau doctor -b HOST:PORT` "
-    "tries them all"
+    "start that broker if it does not run; else set its advertised.listeners to an address that its clients can reach. "
+    "`moldau doctor -b HOST:PORT` tries them all"
 )
 _HINT_CERTIFICATE_NAMES = (
     "issue the broker a certificate that names this address too (`moldau cert issue --help`), or set "

@@ -85,6 +85,7 @@ def test_errors_of_the_client_layer() -> None:
         (NoAddress("x"), Exit.USAGE, "a port alone"),
         (NotServed("x"), Exit.TIMEOUT, "TLS or a login"),
         (AdvertisedUnreachable("x"), Exit.TIMEOUT, "advertised.listeners"),
+        (AdvertisedUnreachable("x"), Exit.TIMEOUT, "start that broker if it does not run"),
         (AdvertisedUntrusted("x"), Exit.ERROR, "moldau cert issue"),
         (DiskTrouble("x"), Exit.ERROR, "make room"),
         (LoginFailed("x"), Exit.DENIED, "sasl.password"),
