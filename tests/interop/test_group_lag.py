@@ -9,33 +9,45 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from tests.interop.test_mixed_brokers import CONTROLLER, OTHER, TOPIC, Mixed
+from tests.support.admin import make_topic
+from tests.support.broker import MoldauBroker
+from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
 from tests.support.members import wait_until
+from tests.support.peer import ApacheKafka
 from tests.support.ports import free_port
+from tests.support.process import BrokerProcess
 from tests.support.scrape import Samples, ask
 from tests.support.wire import Wire
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
-RECORDS, COMMITTED = 20, 7
+TOPIC, RECORDS, COMMITTED = "orders", 20, 7
+MOLDAU, KAFKA = 1, 2
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Mixed]:
+def cluster(tmp_path: Path) -> Iterator[Nodes[BrokerProcess]]:
     """Broker 1 is Moldau's, broker 2 Apache Kafka's, and leads the topic's only replica."""
-    mixed = Mixed(tmp_path, controlled_by_moldau=True)
-    mixed.moldau.configs["moldau.metrics.listener"] = f"127.0.0.1:{free_port()}"
-    with mixed:
-        mixed.make_topic([OTHER])
-        yield mixed
+    controller = f"127.0.0.1:{free_port()}"
+    shared = {"controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"{MOLDAU}@{controller}"}
+    own = {"moldau.cluster.id": CLUSTER_ID, "moldau.metrics.listener": f"127.0.0.1:{free_port()}"}
+    moldau = MoldauBroker(tmp_path / "moldau", {**shared, **own, "process.roles": "broker,controller", "node.id": "1"})
+    moldau.more_listeners.append(f"CONTROLLER://{controller}")
+    kafka = ApacheKafka(tmp_path / "kafka", {**shared, "process.roles": "broker", "node.id": "2"})
+    kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+    kafka.configs["listeners"] = f"PLAINTEXT://{kafka.bootstrap}"
+    with Nodes[BrokerProcess]({MOLDAU: moldau, KAFKA: kafka}) as nodes:
+        make_topic(kafka.bootstrap, TOPIC, replicas=[[KAFKA]])
+        yield nodes
+        kafka.kill()  # it would wait for the controller
 
 
-def coordinated_by(cluster: Mixed, broker: int) -> str:
+def coordinated_by(cluster: Nodes[BrokerProcess], broker: int) -> str:
     """A group of that coordinator; the topic of positions is made by the first who asks."""
     found: list[str] = []
 
     def look() -> bool:
-        with Wire(cluster.moldau.host, cluster.moldau.port) as wire:
+        with Wire(cluster.nodes[MOLDAU].host, cluster.nodes[MOLDAU].port) as wire:
             for number in range(20):
                 answer = wire.call(FindCoordinatorRequest(key=f"group-{number}"), FindCoordinatorResponse, 3)
                 if answer.error_code == 0 and answer.node_id == broker:
@@ -47,17 +59,17 @@ def coordinated_by(cluster: Mixed, broker: int) -> str:
     return found[0]
 
 
-def test_apache_kafka_leads_and_moldau_coordinates(cluster: Mixed) -> None:
+def test_apache_kafka_leads_and_moldau_coordinates(cluster: Nodes[BrokerProcess]) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0})
     for number in range(RECORDS):
         producer.produce(TOPIC, str(number).encode(), timestamp=1_000_000 * (number + 1))
         assert producer.flush(30) == 0  # a batch each
-    group = coordinated_by(cluster, CONTROLLER)
+    group = coordinated_by(cluster, MOLDAU)
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group})
     consumer.commit(offsets=[TopicPartition(TOPIC, 0, COMMITTED)], asynchronous=False)
     consumer.close()
 
-    host, _, port = cluster.moldau.configs["moldau.metrics.listener"].partition(":")
+    host, _, port = cluster.nodes[MOLDAU].configs["moldau.metrics.listener"].partition(":")
     page = Samples(ask(host, int(port), "/metrics").body)
     labels = {"consumergroup": group, "topic": TOPIC}
     assert page.get("kafka_consumergroup_lag", **labels, partition="0") == RECORDS - COMMITTED

@@ -1,22 +1,44 @@
-"""Brokers of Moldau and Apache Kafka in one cluster, under either's controller: leadership goes over and back."""
+"""Brokers of Moldau and Apache Kafka in one cluster, under either's controller: leadership goes over and back.
+
+Nodes and clients log in over SASL_SSL. Only the test's own questions come by a listener without a login.
+"""
 
 from __future__ import annotations
 
 import json
+import re
+import time
+from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from moldau.core.protocol.messages.create_topics import (
-    CreatableReplicaAssignment,
-    CreatableTopic,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
+from moldau.client.config import Connection
+from moldau.client.wire import Brokers
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+    ReassignablePartition,
+    ReassignableTopic,
 )
+from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
+from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
+from moldau.core.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from moldau.core.server.config import STANDARD_AUTHORIZER
+from tests.support import batches, tools
+from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES
+from tests.support.certificates import Site
+from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
 from tests.support.members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.ports import free_port
@@ -25,121 +47,267 @@ from tests.support.wire import Wire
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
-TOPIC = "orders"
-EACH = 300
-CONTROLLER, OTHER = 1, 2
+TOPIC, COMPACTED, MOVED, TRANSACTIONS = "orders", "prices", "parcels", "__transaction_state"
+WHOLE = (TOPIC, "__consumer_offsets", TRANSACTIONS)  # nothing of these is removed in so short a time
+EACH, KEYS = 100, 7
+CONTROLLER, OTHER, THIRD = 1, 2, 3
+PATIENCE_S = 120
+DUMP = "org.apache.kafka.tools.DumpLogSegments"
+
+JAAS = (
+    "org.apache.kafka.common.security.plain.PlainLoginModule required "
+    'username="node" password="of nodes" user_node="of nodes" user_alice="secret" user_bob="secret";'
+)
+CONFIGS = {
+    "controller.listener.names": "CONTROLLER",
+    "inter.broker.listener.name": "SECURE",
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SECURE:SASL_SSL,CONTROLLER:SASL_SSL",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "sasl.mechanism.controller.protocol": "PLAIN",
+    "listener.name.secure.plain.sasl.jaas.config": JAAS,
+    "listener.name.controller.plain.sasl.jaas.config": JAAS,
+    "authorizer.class.name": STANDARD_AUTHORIZER,
+    "super.users": "User:node;User:alice;User:ANONYMOUS",
+    "offsets.topic.num.partitions": "1",
+    "offsets.topic.replication.factor": "3",
+    "transaction.state.log.num.partitions": "1",
+    "transaction.state.log.replication.factor": "3",
+    "transaction.state.log.min.isr": "2",
+    "auto.leader.rebalance.enable": "false",
+    "log.cleaner.backoff.ms": "200",
+}
+COMPACTING = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0"}
 
 
-class Mixed:
-    """Node 1 is the controller and a broker, node 2 a broker only; one of them is Apache Kafka's."""
+class Mixed(Nodes[BrokerProcess]):
+    """Node 1 is the controller and a broker. Nodes 1 and 3 are of one system, node 2 is of the other."""
 
     def __init__(self, directory: Path, *, controlled_by_moldau: bool) -> None:
-        port = free_port()
-        ours, theirs = (CONTROLLER, OTHER) if controlled_by_moldau else (OTHER, CONTROLLER)
-        configs = {
-            "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": f"{CONTROLLER}@127.0.0.1:{port}",
-        }
-        roles = {CONTROLLER: "broker,controller", OTHER: "broker"}
-        own = {**configs, "node.id": str(ours), "process.roles": roles[ours], "moldau.cluster.id": CLUSTER_ID}
-        self.moldau = MoldauBroker(directory / "moldau", own)
-        theirs_own = {**configs, "node.id": str(theirs), "process.roles": roles[theirs]}
-        self.kafka = ApacheKafka(directory / "kafka", theirs_own)
-        self.kafka.cluster_id, self.kafka.features = CLUSTER_ID, SHARED_FEATURES
-        controller = f"CONTROLLER://127.0.0.1:{port}"
-        if controlled_by_moldau:
-            self.moldau.more_listeners.append(controller)
-        plain = f"PLAINTEXT://{self.kafka.bootstrap}"
-        self.kafka.configs["listeners"] = plain if controlled_by_moldau else f"{plain},{controller}"
-        self.nodes: dict[int, BrokerProcess] = {ours: self.moldau, theirs: self.kafka}
-        self.other = self.nodes[OTHER]
-
-    def __enter__(self) -> Mixed:
-        for node in self.nodes.values():
-            node.launch()
-        for node in self.nodes.values():
-            node.wait_ready()
-        return self
+        tools.need_peer()
+        super().__init__({})
+        self._site = Site(directory / "site")
+        self._secure = {id: f"127.0.0.1:{free_port()}" for id in (CONTROLLER, OTHER, THIRD)}
+        controller = f"127.0.0.1:{free_port()}"
+        shared = {**CONFIGS, **self._site.keys(), "controller.quorum.voters": f"{CONTROLLER}@{controller}"}
+        for id, secure in self._secure.items():
+            roles = "broker,controller" if id == CONTROLLER else "broker"
+            own = {**shared, "node.id": str(id), "process.roles": roles}
+            listeners = [f"SECURE://{secure}", *([f"CONTROLLER://{controller}"] if id == CONTROLLER else [])]
+            if (id != OTHER) is controlled_by_moldau:
+                ours = self.nodes[id] = MoldauBroker(directory / str(id), {**own, "moldau.cluster.id": CLUSTER_ID})
+                ours.more_listeners = listeners
+            else:
+                kafka = self.nodes[id] = ApacheKafka(directory / str(id), own)
+                kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+                kafka.more_listeners = listeners[:1]
+                kafka.configs["listeners"] = ",".join([f"PLAINTEXT://{kafka.bootstrap}", *listeners])
 
     def __exit__(self, *_error: object) -> None:
-        for node in self.nodes.values():
-            node.kill()
+        self._end(kill=True)
 
-    @property
-    def bootstrap(self) -> str:
-        return ",".join(node.bootstrap for node in self.nodes.values())
+    def login(self, user: str) -> dict[str, Any]:
+        """A client's settings."""
+        return {
+            "bootstrap.servers": ",".join(self._secure.values()),
+            "security.protocol": "SASL_SSL",
+            "sasl.mechanism": "PLAIN",
+            "sasl.username": user,
+            "sasl.password": "secret",
+            "ssl.ca.location": self._site.ca,
+            "log_level": "0",
+            "reconnect.backoff.max.ms": "200",
+            "retry.backoff.max.ms": "200",
+        }
 
-    def make_topic(self, replicas: list[int]) -> None:
-        """One partition on these brokers, asked of the node that has to hand it on."""
-        topic = CreatableTopic(TOPIC, -1, -1, [CreatableReplicaAssignment(0, replicas)])
-        with Wire(self.other.host, self.other.port) as wire:
-            made = wire.call(CreateTopicsRequest([topic]), CreateTopicsResponse, 7)
-        assert [each.error_code for each in made.topics] == [0]
+    def wait_for_brokers(self) -> None:
+        admin = AdminClient(self.login("alice"))
+        wait_until("all are live", lambda: set(admin.list_topics(timeout=PATIENCE_S).brokers) == set(self.nodes))
 
-    def state(self) -> tuple[int, list[int], list[int]]:
-        """Leader, replicas, in-sync replicas of the topic's partition, as the controller's node tells them."""
-        admin = AdminClient({"bootstrap.servers": self.nodes[CONTROLLER].bootstrap})
-        partition = admin.list_topics(TOPIC, timeout=30).topics[TOPIC].partitions[0]
-        return partition.leader, partition.replicas, sorted(partition.isrs)
+    def hand_over(self, leader: int) -> None:
+        """Have a node lead data, groups and transactions, asked of the node that has to hand that on."""
+        replicas = [leader, *sorted(self.nodes.keys() - {leader})]
+        topics = [*WHOLE, COMPACTED]
+        wanted = [ReassignableTopic(name, [ReassignablePartition(0, replicas)]) for name in topics]
+        with Wire(self.nodes[OTHER].host, self.nodes[OTHER].port) as wire:
+            wire.call(AlterPartitionReassignmentsRequest(topics=wanted), AlterPartitionReassignmentsResponse, 0)
 
-    def wait(self, leader: int, replicas: list[int], in_sync: list[int]) -> None:
-        wait_until(f"{leader} leads and {in_sync} are in sync", lambda: self.state() == (leader, replicas, in_sync))
+            def leads() -> bool:
+                wire.call(ElectLeadersRequest(0, None), ElectLeadersResponse, 2)  # once it is in sync
+                return all(self.partition(name).leader_id == leader for name in topics)
 
-    def produce(self, first: int) -> None:
-        failed: list[object] = []
-        producer = Producer({"bootstrap.servers": self.bootstrap, "acks": "all", "enable.idempotence": True})
-        for number in range(first, first + EACH):
-            producer.produce(TOPIC, str(number).encode(), on_delivery=lambda error, _: failed.append(error))
-        assert producer.flush(60) == 0
-        assert failed == [None] * EACH
+            wait_until(f"node {leader} leads", leads, PATIENCE_S)
+        self.wait_until_led()
 
-    def consume(self, count: int) -> list[int]:
-        found: list[int] = []
-        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "g", "auto.offset.reset": "earliest"})
+    def wait_until_led(self) -> None:
+        """By nodes that run, and that know it."""
+        wait_until("all are led", lambda: all(self.end_offset(name) >= 0 for name in (*WHOLE, COMPACTED)))
+
+    def end_offset(self, topic: str) -> int:
+        """-1 while its leader does not serve it."""
+        node = self.leader(topic)
+        request = ListOffsetsRequest(-1, 0, [ListOffsetsTopic(topic, [ListOffsetsPartition(0, -1, -1)])])
+        with Wire(node.host, node.port) as wire:
+            return wire.call(request, ListOffsetsResponse, 7).topics[0].partitions[0].offset
+
+    def stored(self, topic: str) -> list[bytes]:
+        """The segments of each replica, put together."""
+        return [
+            b"".join(batches.whole_batches(path.read_bytes()) for path in segments(node, topic))
+            for node in self.nodes.values()
+        ]
+
+
+def segments(node: BrokerProcess, topic: str) -> list[Path]:
+    return sorted((node.data_dir / f"{topic}-0").glob("*.log"))
+
+
+class Traffic:
+    """Numbers in transactions that stay open while the leader changes, a group that reads them, and keyed values."""
+
+    def __init__(self, login: dict[str, Any]) -> None:
+        self.sent = 0
+        self.latest: dict[bytes | None, bytes | None] = {}
+        self._read: list[int] = []
+        self._begun_ms = time.time_ns() // 1_000_000 - 3_600_000
+        self._login = login
+        self._keyed = Producer({**login, "enable.idempotence": True})
+        self._producer = Producer({**login, "transactional.id": "till", "transaction.timeout.ms": 600_000})
+        self._producer.init_transactions(PATIENCE_S)
+        self._consumer = self._member()
+        self._begin()
+
+    def _member(self) -> Consumer:
+        settings = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False}
+        consumer = Consumer({**self._login, **settings, "session.timeout.ms": 300_000, "fetch.wait.max.ms": 50})
         consumer.subscribe([TOPIC])
-        while len(found) < count:
-            message = consumer.poll(60)
-            assert message is not None, f"only {len(found)} of {count} records came"
+        return consumer
+
+    def _begin(self) -> None:
+        self._producer.begin_transaction()
+        for number in range(self.sent, self.sent + EACH):
+            self._producer.produce(TOPIC, b"%d" % number)
+        assert self._producer.flush(PATIENCE_S) == 0
+        self.sent += EACH
+
+    def go_on(self) -> None:
+        """Commit the open transaction and read it, abort another, and leave the next one open."""
+        self._producer.commit_transaction(PATIENCE_S)
+        while len(self._read) < self.sent:
+            message = self._consumer.poll(PATIENCE_S)
+            assert message is not None, f"only {len(self._read)} of {self.sent} records came"
             assert message.error() is None, message.error()
-            found.append(int(message.value() or b""))
-        consumer.close()
-        return found
+            self._read.append(int(message.value() or b""))
+        assert self._read == list(range(self.sent))
+        wait_until("the group's offset is stored", self._commits)
+        self._producer.begin_transaction()
+        self._producer.produce(TOPIC, b"-1")
+        assert self._producer.flush(PATIENCE_S) == 0
+        self._producer.abort_transaction(PATIENCE_S)
+        self._set_keys()
+        self._begin()
+
+    def _commits(self) -> bool:
+        with suppress(KafkaException):  # the client has yet to find the coordinator
+            self._consumer.commit(offsets=self._consumer.position([TopicPartition(TOPIC, 0)]), asynchronous=False)
+            return True
+        return False
+
+    def _set_keys(self) -> None:
+        """By their times these begin a new segment. One key is deleted."""
+        for number in range(self.sent, self.sent + EACH):
+            key, value = b"%d" % (number % KEYS), b"%d" % number if number < self.sent + EACH - 1 else None
+            self._keyed.produce(COMPACTED, value, key, timestamp=self._begun_ms + 100 * self.sent)
+            self.latest[key] = value
+        assert self._keyed.flush(PATIENCE_S) == 0
+
+    def replace_the_consumer(self) -> None:
+        """The next one goes on from the group's offset."""
+        self._consumer.close()
+        self._consumer = self._member()
+
+    def close(self) -> None:
+        self._consumer.close()
 
 
-@pytest.mark.parametrize("controlled_by_moldau", [True, False], ids=["our-controller", "their-controller"])
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("controlled_by_moldau", [True, False], ids=["one-of-kafka", "two-of-kafka"])
 def test_leadership_goes_over_and_back(tmp_path: Path, controlled_by_moldau: bool) -> None:
     with Mixed(tmp_path, controlled_by_moldau=controlled_by_moldau) as cluster:
-        cluster.make_topic([OTHER, CONTROLLER])
-        cluster.wait(OTHER, [OTHER, CONTROLLER], [CONTROLLER, OTHER])
-        cluster.produce(0)
+        cluster.wait_for_brokers()
+        other = cluster.nodes[OTHER]
+        make_topic(other.bootstrap, TOPIC, replicas=[[OTHER, CONTROLLER, THIRD]])
+        make_topic(other.bootstrap, COMPACTED, configs=COMPACTING, replicas=[[OTHER, CONTROLLER, THIRD]])
+        with closing(Traffic(cluster.login("alice"))) as traffic:
+            traffic.go_on()
+            cluster.hand_over(OTHER)
+            traffic.go_on()
 
-        cluster.other.kill()
-        cluster.wait(CONTROLLER, [OTHER, CONTROLLER], [CONTROLLER])
-        cluster.produce(EACH)
+            other.kill() if controlled_by_moldau else other.stop()
+            cluster.wait_until_led()
+            traffic.go_on()
 
-        cluster.other.start()
-        cluster.wait(CONTROLLER, [OTHER, CONTROLLER], [CONTROLLER, OTHER])
-        elect = "org.apache.kafka.tools.LeaderElectionCommand"
-        arguments = ("--election-type", "preferred", "--topic", TOPIC, "--partition", "0")
-        run_tool(elect, "--bootstrap-server", cluster.bootstrap, *arguments)
-        cluster.wait(OTHER, [OTHER, CONTROLLER], [CONTROLLER, OTHER])
-        cluster.produce(2 * EACH)
-        assert cluster.consume(3 * EACH) == list(range(3 * EACH))
+            other.start()
+            cluster.hand_over(OTHER)
+            traffic.go_on()
+            traffic.replace_the_consumer()
+            cluster.hand_over(THIRD)
+            traffic.go_on()
+        check_who_asks_counts(cluster)
+        wait_until("all replicas are equal", lambda: all(len(set(cluster.stored(topic))) == 1 for topic in WHOLE))
+        wait_until("all replicas are compacted", lambda: compacted_alike(cluster, traffic))
+        if controlled_by_moldau:
+            move_by_kafkas_tool(cluster, tmp_path / "plan.json")
+            cluster.nodes[THIRD].stop()
+            check_kafkas_tool_reads(cluster.nodes[THIRD], traffic.sent - EACH)
 
 
-def test_a_partition_moves_from_apache_kafka_to_moldau(tmp_path: Path) -> None:
-    """By Apache Kafka's own tool, while records come in: the way out of the other system."""
-    with Mixed(tmp_path, controlled_by_moldau=True) as cluster:
-        cluster.make_topic([OTHER])
-        cluster.produce(0)
-        plan = tmp_path / "plan.json"
-        wanted = {"topic": TOPIC, "partition": 0, "replicas": [CONTROLLER]}
-        plan.write_text(json.dumps({"version": 1, "partitions": [wanted]}))
-        move = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
-        arguments = ("--bootstrap-server", cluster.bootstrap, "--reassignment-json-file", str(plan))
-        run_tool(move, *arguments, "--execute", "--throttle", "10000000")
-        cluster.produce(EACH)
-        cluster.wait(CONTROLLER, [CONTROLLER], [CONTROLLER])
-        assert "is completed" in run_tool(move, *arguments, "--verify")
-        cluster.produce(2 * EACH)
-        assert cluster.consume(3 * EACH) == list(range(3 * EACH))
+def check_who_asks_counts(cluster: Mixed) -> None:
+    """The controller decides by the rights of the client, not by those of the other system's broker between."""
+    request = CreateTopicsRequest([CreatableTopic("by-anybody", 1, 1)], 60_000)
+    for user, code in (("bob", ErrorCode.TOPIC_AUTHORIZATION_FAILED), ("alice", ErrorCode.NONE)):
+        with Brokers(Connection.build(None, "", overrides=cluster.login(user), timeout_s=PATIENCE_S)) as brokers:
+            assert brokers.node(OTHER).ask(request, CreateTopicsResponse).topics[0].error_code == code
+
+
+def move_by_kafkas_tool(cluster: Mixed, plan: Path) -> None:
+    """A partition goes from Apache Kafka to Moldau, throttled, while records come in."""
+    make_topic(cluster.bootstrap, MOVED, replicas=[[OTHER]])
+    producer = Producer({**cluster.login("alice"), "enable.idempotence": True})
+
+    def produce() -> None:
+        for _ in range(EACH):
+            producer.produce(MOVED, b"parcel")
+        assert producer.flush(PATIENCE_S) == 0
+
+    produce()
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": MOVED, "partition": 0, "replicas": [THIRD]}]}))
+    move = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
+    arguments = ("--bootstrap-server", cluster.bootstrap, "--reassignment-json-file", str(plan))
+    run_tool(move, *arguments, "--execute", "--throttle", "10000000")
+    produce()
+    wait_until("it has moved", lambda: cluster.partition(MOVED).replica_nodes == [THIRD])
+    wait_until("the tool knows that", lambda: "is completed" in run_tool(move, *arguments, "--verify"))
+    wait_until("all records are there", lambda: cluster.end_offset(MOVED) == 2 * EACH)
+
+
+def compacted_alike(cluster: Mixed, traffic: Traffic) -> bool:
+    """Whether each replica has given up old values, and has the newest of every key."""
+    with suppress(FileNotFoundError):  # a segment is just replaced
+        replicas = [list(batches.read(stored)) for stored in cluster.stored(COMPACTED)]
+        return all(
+            len(records) <= EACH + KEYS and {record.key: record.value for record in records} == traffic.latest
+            for records in replicas
+        )
+    return False
+
+
+def check_kafkas_tool_reads(stopped: BrokerProcess, committed: int) -> None:
+    """What Moldau wrote as a leader and copied as a follower."""
+    files = ",".join(str(path) for topic in (*WHOLE, COMPACTED) for path in segments(stopped, topic))
+    out = run_tool(DUMP, "--deep-iteration", "--print-data-log", "--files", files)
+    assert not re.search(r"Found \d|Mismatch|Exception|isvalid: false", out)
+    numbers = re.findall(r"keySize: -1 .* payload: (\d+)$", out, re.MULTILINE)
+    assert numbers[:committed] == [str(number) for number in range(committed)]
+    out = run_tool(DUMP, "--transaction-log-decoder", "--files", ",".join(map(str, segments(stopped, TRANSACTIONS))))
+    assert {int(state) for state in re.findall(r'"transactionStatus":(\d)', out)} == set(range(6))  # Empty to aborted
