@@ -1,8 +1,9 @@
 """Three nodes under load from three client libraries, and faults of one of them after the other.
 
 A node is killed, stopped, frozen, or cut off in one direction; it leads the metadata quorum or a partition, or only
-follows. What was acknowledged stays, once and in order, transactions are whole, groups go on, and no live broker is
-given up. Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes (tests/support/new_epochs.py).
+follows. What was acknowledged stays, once and in order, transactions are whole, groups go on, no live broker is
+given up, and all replicas are equal in the end. Excused is what librdkafka stores twice after an answer of Apache
+Kafka's nodes (tests/support/new_epochs.py).
 
 The oracle is proven in test_history.py, test_new_epochs.py and test_payments.py.
 """
@@ -180,6 +181,17 @@ def all_led(bootstrap: str) -> bool:
     return True
 
 
+def unequal_replicas(cluster: FaultCluster) -> list[str]:
+    """The partitions whose replicas differ in any byte, after followers had time to catch up."""
+    unequal = list(itertools.product((TOPIC, PAYMENTS), range(PARTITIONS)))
+    deadline = time.monotonic() + PATIENCE_S
+    while (
+        unequal := [each for each in unequal if len(set(cluster.stored(*each))) > 1]
+    ) and time.monotonic() < deadline:
+        time.sleep(0.5)
+    return [f"unequal replicas: {topic}-{index}" for topic, index in unequal]
+
+
 def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) -> dict[str, object]:
     """Figures of a run with so many of Apache Kafka's nodes. Raises AssertionError when a promise was broken."""
     with ExitStack() as stack:
@@ -208,6 +220,7 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
         broken += group_problems(commits_of(load.members), resumed, log, reads)
         payers = [payer.payer() for payer in load.payers]
         broken += payments.problems(payers, paid) + problems_of_reader(paid, load.reader.reads)
+        broken += unequal_replicas(cluster)
         stopping = time.time()
     given_up = [each for each in fencings(cluster.nodes[1]) if each.at < stopping]
     broken += [f"fenced: {each} lived" for each in given_up if not any(fault.explains(each) for fault in done)]

@@ -38,7 +38,7 @@ from tests.support import batches, tools
 from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
 from tests.support.certificates import Site
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
+from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes, segments
 from tests.support.members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.ports import free_port
@@ -149,17 +149,6 @@ class Mixed(Nodes[BrokerProcess]):
         request = ListOffsetsRequest(-1, 0, [ListOffsetsTopic(topic, [ListOffsetsPartition(0, -1, -1)])])
         with Wire(node.host, node.port) as wire:
             return wire.call(request, ListOffsetsResponse, 7).topics[0].partitions[0].offset
-
-    def stored(self, topic: str) -> list[bytes]:
-        """The segments of each replica, put together."""
-        return [
-            b"".join(batches.whole_batches(path.read_bytes()) for path in segments(node, topic))
-            for node in self.nodes.values()
-        ]
-
-
-def segments(node: BrokerProcess, topic: str) -> list[Path]:
-    return sorted((node.data_dir / f"{topic}-0").glob("*.log"))
 
 
 class Traffic:

@@ -26,6 +26,7 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponsePartition,
 )
+from tests.support.batches import whole_batches
 from tests.support.broker import MoldauBroker
 from tests.support.members import wait_until
 from tests.support.peer import ApacheKafka
@@ -98,6 +99,13 @@ class Nodes(Generic[B]):
 
         wait_until(f"the replicas of {topic}-{index} are in sync", in_sync)
 
+    def stored(self, topic: str, index: int = 0) -> list[bytes]:
+        """Of a partition that is on all nodes: the segments of each replica, put together."""
+        return [
+            b"".join(whole_batches(path.read_bytes()) for path in segments(node, topic, index))
+            for node in self.nodes.values()
+        ]
+
     def __enter__(self) -> Self:
         try:
             self.start()
@@ -117,6 +125,10 @@ class Nodes(Generic[B]):
                 node.kill()
         for node in self.running.values():
             node.stop()
+
+
+def segments(node: BrokerProcess, topic: str, index: int = 0) -> list[Path]:
+    return sorted((node.data_dir / f"{topic}-{index}").glob("*.log"))
 
 
 class Cluster(Nodes[MoldauBroker]):
