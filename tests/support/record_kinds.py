@@ -70,7 +70,7 @@ def write_all(place: Place, login_port: int, name: str) -> str:
         _set(ask, ResourceType.BROKER, "1", "log.cleaner.threads", "2")
         _set(ask, ResourceType.GROUP, name, "consumer.session.timeout.ms", "50000")
         _set(ask, ResourceType.CLIENT_METRICS, name, "interval.ms", "60000")
-        own = {key.replace(".", "_"): value for key, value in OWN_SETTINGS.items()}
+        own: dict[str, Any] = {key.replace(".", "_"): value for key, value in OWN_SETTINGS.items()}
         ask.delete(ask.placed([1], suffix="goes", **own))
         return ask.placed([1], suffix="stays", **own).name
 
