@@ -82,6 +82,7 @@ class Controller:
         self._settings = settings
         self._clock = clock
         self._random = random
+        self._denied = False  # the active controller has refused this node a topic
         minimum = settings.topics(ClusterImage(), "").min_insync_replicas
         self.writer = MetadataWriter(
             quorum, settings.cluster_id, eligible.with_minimum(settings.bootstrap, minimum), clock
@@ -209,7 +210,27 @@ class Controller:
         """Like `ensure_topic`, for several names in one decision: each gets what was made, or why not."""
         wanted = self.automatic(names)
         elsewhere = self._elsewhere
-        return self.create_topics(wanted, admit=admit) if elsewhere is None else remote.create_topics(elsewhere, wanted)
+        if elsewhere is None:
+            return self.create_topics(wanted, admit=admit)
+        answer: Pending[Answers | Refusal] = Pending()
+
+        def heard(outcome: Answers | Refusal) -> None:
+            self._say_if_denied(outcome)
+            answer.complete(outcome)
+
+        remote.create_topics(elsewhere, wanted).then(heard)
+        return answer
+
+    def _say_if_denied(self, outcome: Answers | Refusal) -> None:
+        """Once. Clients only learn that no coordinator is available, and ask again without end."""
+        for name, made in () if isinstance(outcome, Refusal) else outcome.items():
+            if isinstance(made, Refusal) and made.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
+                self._denied = True
+                log.warning(
+                    "the active controller does not let this node create the topic %s: give the user of the nodes "
+                    "Create on the cluster, or name it in super.users",
+                    name,
+                )
 
     def allocate_producer_ids(self) -> Pending[range | Refusal]:
         """The next block of producer ids for this broker."""

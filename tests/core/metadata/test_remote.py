@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.creation import Created, NewTopic
 from moldau.core.net.links import LinkFailure
+from moldau.core.protocol.messages.create_topics import CreatableTopicResult, CreateTopicsResponse
 from tests.support.direct_channel import DirectChannel
 from tests.support.handler_context import answer, context, started
 from tests.support.manual_log import Node
@@ -36,6 +39,17 @@ def test_topics_are_made_there() -> None:
     assert isinstance(made["__consumer_offsets"], Created)
     assert isinstance(made["bad name"], Refusal)
     assert set(active.controller.image.topics_by_name) == {"t", "__consumer_offsets"}
+
+
+def test_the_log_says_once_which_right_the_nodes_lack(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    _active, other, channel = cluster()
+    denied = CreatableTopicResult("__consumer_offsets", error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    monkeypatch.setattr(channel, "ask", lambda _request, heard, _ms: heard(CreateTopicsResponse(topics=[denied])))
+    for _ in range(2):
+        assert isinstance(other.controller.ensure_topic("__consumer_offsets").value, Refusal)
+    assert caplog.text.count("__consumer_offsets: give the user of the nodes Create on the cluster") == 1
 
 
 def test_directories_are_assigned_there() -> None:

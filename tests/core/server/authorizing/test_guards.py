@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
-from moldau.core.protocol.registry import ListenerKind
+from moldau.core.protocol.registry import APIS, ListenerKind
 from moldau.core.server.authorizing.guards import GUARDS, guard
 from moldau.core.server.registry import Table
 from moldau.security.acl import CLUSTER_NAME, AclBinding, Authorizer, Operation, Pattern, Permission, Resource
@@ -15,6 +15,30 @@ from tests.support.handler_context import context, started
 
 def test_every_api_has_a_guard() -> None:
     assert {*Table().apis, *Table(ListenerKind.CONTROLLER).apis} - set(GUARDS) == set()
+
+
+@pytest.mark.parametrize("key", [1, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82], ids=lambda key: APIS[key].name)
+def test_what_nodes_ask_of_controllers_needs_cluster_action(key: int) -> None:
+    """No other right on the cluster will do."""
+    table, asked = Table(ListenerKind.CONTROLLER), []
+    table.put_handler(key, lambda ctx, _request, _version: asked.append(ctx.principal) or APIS[key].response())
+    guard(table)
+    ctx = context(started())
+    ctx.services.authorizer = Authorizer(
+        AclBinding(Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL, user, "*", operation, permission)
+        for user, operation, permission in (
+            ("User:node", Operation.CLUSTER_ACTION, Permission.ALLOW),
+            ("User:admin", Operation.ALL, Permission.ALLOW),
+            ("User:admin", Operation.CLUSTER_ACTION, Permission.DENY),
+        )
+    )
+    ctx.principal = "User:admin"
+    with pytest.raises(KafkaError) as refused:
+        table.handler(key)(ctx, APIS[key].request(), 0)
+    assert refused.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    ctx.principal = "User:node"
+    table.handler(key)(ctx, APIS[key].request(), 0)
+    assert asked == ["User:node"]
 
 
 def test_what_has_no_guard_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from moldau.core.protocol.messages.consumer_group_heartbeat import (
 )
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
-from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.security.acl import Operation, Pattern, Resource
 from tests.support.guarded import STRANGER, TOPIC_DENIED, allow, topic_id
@@ -41,6 +41,19 @@ def test_fetching_in_a_session_that_loses_and_gains_rights(me: Wire, stranger: W
     gone = me.call(delete_acls.DeleteAclsRequest([meant]), delete_acls.DeleteAclsResponse, 3)
     assert len(gone.filter_results[0].matching_acls) == 1
     assert codes(fetch(0, 0, rows)) == {"secret": 29, "open": 0}
+
+
+@pytest.mark.parametrize("version", [12, 18])
+def test_who_may_read_a_topic_is_no_follower_by_that(me: Wire, stranger: Wire, version: int) -> None:
+    """A follower gets records that are not committed, and its position moves the high watermark."""
+    rows = [FetchTopic("open", topic_id(me, "open"), [FetchPartition(0, partition_max_bytes=1000)])]
+    request = FetchRequest(max_wait_ms=0, topics=rows)
+    if version < 15:
+        request.replica_id = 2
+    else:
+        request.replica_state = ReplicaState(2, 1)
+    assert stranger.call(request, FetchResponse, version).responses[0].partitions[0].error_code == TOPIC_DENIED
+    assert me.call(request, FetchResponse, version).responses[0].partitions[0].error_code != TOPIC_DENIED
 
 
 def test_a_session_does_not_tell_a_stranger_that_a_topic_went(me: Wire, stranger: Wire) -> None:
