@@ -435,6 +435,9 @@ def _look_after_followers(partition: Partition, in_sync: InSync, *, laggards: bo
     if len(in_sync.isr) < len(in_sync.replicas):
         # A follower that has everything does not say so again, when it may join at last.
         partition.look_for_arrivals()
+        if partition.high_watermark < partition.end_offset:
+            # One that was nearly in sync counts no more once it is fenced or silent, and no request has to follow.
+            partition.advance()
     partition.look_for_silent()
     if laggards:
         partition.look_for_laggards()

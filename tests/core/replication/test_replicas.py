@@ -361,6 +361,24 @@ def test_followers_go_by_new_settings_too() -> None:
     assert not any(follower.synced_only for follower in simulation.nodes[2].replicas.followed.values())
 
 
+def test_a_fenced_follower_holds_nothing_back_that_waits_already() -> None:
+    """Its partitions change first: then it is nearly in sync, and counts. No record follows, since producers wait."""
+    simulation = Simulation(1)
+    simulation.heal()
+    controller, leader = simulation.controller, simulation.nodes[1]
+    simulation.crash(3, power=False)
+    simulation.write()
+    for _ in range(5):
+        simulation.calm()
+    live = controller.image().brokers
+    controller.fence(3)
+    leader.see(dataclasses.replace(leader.images[-1], brokers=live))
+    assert not simulation.acknowledged
+    for _ in range(5):
+        simulation.calm()
+    assert simulation.acknowledged
+
+
 def test_a_replica_is_found_whoever_leads_it() -> None:
     simulation = Simulation(1)
     simulation.heal()
