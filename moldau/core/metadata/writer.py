@@ -313,6 +313,9 @@ class MetadataWriter:
         self._waiting = deque(waiting for waiting in self._waiting if waiting.end <= end_offset)
         for waiting in refused:
             waiting.refuse(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
+        if len(self.quorum.voters.ids) > 2:  # the others are a majority
+            # It could not even fence a broker, and no other voter takes its place as long as it answers.
+            self.quorum.host.defer(self.quorum.resign)
 
     def _take_snapshot_when_due(self) -> None:
         if self.quorum.snapshot_due and not self._loader.in_transaction:  # what is held back would be missing

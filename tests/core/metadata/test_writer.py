@@ -20,7 +20,7 @@ from moldau.core.protocol.stored.metadata import (
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.entries import ControlType, Entry, read_entries
 from moldau.core.quorum.snapshot import SnapshotId
-from moldau.core.quorum.voters import LOGGED_VOTERS, STATIC_VOTERS, Voter, VoterHistory, VoterSet
+from moldau.core.quorum.voters import LOGGED_VOTERS, STATIC_VOTERS, ReplicaKey, Voter, VoterHistory, VoterSet
 from tests.core.metadata.test_controller import committed, started
 from tests.support.manual_log import Node
 
@@ -81,6 +81,22 @@ def test_a_transaction_is_ended_once_the_disk_takes_that() -> None:
     node.log.fail(end)
     committed(node, node.controller.create_topics([NewTopic("t")]))
     assert _written_since(node, end)[0] is AbortTransactionRecord
+
+
+@pytest.mark.parametrize(("voters", "resigns"), [(1, False), (2, False), (3, True)])
+def test_who_cannot_write_lets_another_voter_lead(
+    monkeypatch: pytest.MonkeyPatch, voters: int, *, resigns: bool
+) -> None:
+    node = started()
+    others = (Voter(ReplicaKey(id, bytes([id] * 16))) for id in range(2, voters + 1))
+    resigned: list[bool] = []
+    monkeypatch.setattr(node.quorum, "resign", lambda: resigned.append(True))
+    end = node.log.end_offset
+    node.controller.create_topics([NewTopic("t")])
+    node.quorum.history = VoterHistory(VoterSet((Voter(node.me), *others), STATIC_VOTERS))
+    node.controller.writer.failed(end)
+    node.deferred.run()
+    assert bool(resigned) is resigns
 
 
 @pytest.mark.parametrize("written", [0, 1])
