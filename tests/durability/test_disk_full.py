@@ -17,8 +17,9 @@ from tests.conftest import Result
 from tests.support import tools
 from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
+from tests.support.cluster import NODES, Cluster
 from tests.support.history import Send, problems
-from tests.support.load import produce_request, read_all
+from tests.support.load import IdempotentProducer, produce_request, read_all
 from tests.support.power import PowerCutDisk
 from tests.support.wire import Wire
 
@@ -155,6 +156,30 @@ def test_a_start_on_a_full_disk_lets_topics_be_deleted(
             assert [after.produce(10_000) for _ in range(50)] == [0] * 50
             wait_for_reserve(broker.data_dir)
     assert "the disk is full" in broker.log_path.read_text()
+
+
+def test_a_cluster_goes_on_without_the_node_whose_disk_is_full(small_disk: Path, tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, {"min.insync.replicas": "2"})
+    cluster.nodes[1].data_dir = small_disk / "data"
+    with cluster:
+        make_topic(cluster.bootstrap, TOPIC, NODES, replicas=[(1, 2, 3), (2, 3, 1), (3, 1, 2)])
+        wait_for_reserve(small_disk / "data")
+        producer = IdempotentProducer(cluster, TOPIC, NODES, "p", pause_s=0.002)
+        producer.start()
+        try:
+            wait_for(lambda: producer.acknowledged > 0, "nothing is acknowledged")
+            fill_up(small_disk / "ballast")
+            wait_for(
+                lambda: all(1 not in cluster.partition(TOPIC, index).isr_nodes for index in range(NODES)),
+                "the node stays in sync",
+            )
+        finally:
+            producer.stop()  # all that it has sent is acknowledged, while the disk is full
+        (small_disk / "ballast").unlink()
+        for index in range(NODES):
+            cluster.wait_in_sync(TOPIC, index)
+        assert not producer.refused
+        assert problems(producer.sends(), read_all(cluster.bootstrap, TOPIC, NODES)) == []
 
 
 def wait_for_reserve(data_dir: Path) -> None:

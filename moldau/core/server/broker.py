@@ -68,6 +68,7 @@ from moldau.core.server.recoder import Recoder
 from moldau.core.server.registry import Table
 from moldau.core.server.sasl_session import SaslSession
 from moldau.core.server.session import Session
+from moldau.core.server.standing_aside import StandingAside
 from moldau.core.server.state import process_state
 from moldau.core.server.status_log import Status, StatusLog
 from moldau.core.server.ticker import Ticker
@@ -144,6 +145,7 @@ class Broker:
         self.controller.channel = self.member.channel("broker")
         self.member.watch_brokers()
         self.member.introduce_controller(random_uuid(self._random(16)))
+        self._aside = StandingAside(config.node_id, self.view.log_config, self._is_on_full_disk)
         self.live = LiveConfigs(self.configs, self.view)
         self.live.on_change.append(self._settings_changed)
         self.replicas = Replicas(config.node_id, self.directories, self.view.log_config)
@@ -534,6 +536,7 @@ class Broker:
         self.controller.tick()
         self._placements.tick(now_ms)
         self.directories.tick(now_ms)
+        self._look_at_room(now_ms)
         nodes = {*self.controller.image.brokers, *self.controller.quorum.voters.ids}
         for directory in self._opened:
             if directory.writer.durable_rounds.solitude is not None:
@@ -541,6 +544,18 @@ class Broker:
         if now_ms >= self._housekeeping_due_ms:
             self._housekeeping_due_ms = now_ms + HOUSEKEEPING_MS
             self.directories.housekeeping()
+
+    def _look_at_room(self, now_ms: int) -> None:
+        full_disks = sum(directory.reserve.given_up for directory in self.directories.online)
+        if full_disks and not self._holds_back:
+            self._aside.look(self.controller.image, full_disks, now_ms)
+        else:
+            self._aside.has_room()
+        self.member.life.stand_aside(self._aside.wanted)
+
+    def _is_on_full_disk(self, topic: str, index: int) -> bool:
+        home = self.directories.home(topic, index)
+        return home is not None and home.reserve.given_up
 
     def state(self) -> dict[str, object]:
         """What a bug report needs that no client can ask for; see `state.py`."""

@@ -2,7 +2,7 @@
 
     STARTING    registers, then waits until it has the metadata up to its registration
     RECOVERY    caught up, still fenced: nobody is sent to it; `ready` asks for an end of that
-    RUNNING     unfenced; heartbeats keep it so
+    RUNNING     unfenced; heartbeats keep it so, except while it stands aside
     LEAVING     the controller gives its partitions to others, then releases it
 
 These are the states and waits of Kafka's brokers. Never here: where the controller is, and sockets.
@@ -75,6 +75,7 @@ class LifeCycle:
         self._registers = False  # the next request is the registration
         self._alone = alone
         self._ready = False
+        self._aside = False
         self._under_way = False
         self._hurry = False
         self._problem = ""  # why the last request failed
@@ -104,6 +105,13 @@ class LifeCycle:
         """It serves: clients may be sent to it."""
         self._ready = True
         self.hurry()
+
+    def stand_aside(self, aside: bool) -> None:
+        """Be fenced while it runs, or no longer."""
+        aside = aside and self.state is State.RUNNING  # a start waits to be unfenced, and a stop hands over in order
+        if aside != self._aside:
+            self._aside = aside
+            self.hurry()
 
     def leave(self) -> None:
         """Have its partitions led by others; `released` is completed when they are."""
@@ -157,7 +165,7 @@ class LifeCycle:
             broker_id=self._broker_id,
             broker_epoch=self.epoch,
             current_metadata_offset=self._metadata_offset(),
-            want_fence=not self._ready,
+            want_fence=self._aside or not self._ready,
             want_shut_down=self.state is State.LEAVING,
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
@@ -222,7 +230,8 @@ class LifeCycle:
             else:
                 self._plan(RELEASE_MS)
         else:
-            self._plan(min(REGISTER_AGAIN_MS, self._interval_ms) if outcome.is_fenced else self._interval_ms)
+            waits = outcome.is_fenced and not self._aside
+            self._plan(min(REGISTER_AGAIN_MS, self._interval_ms) if waits else self._interval_ms)
 
     def _look_for_registration(self) -> None:
         """Register again where another process replaced this one's registration, or an operator removed it.

@@ -105,6 +105,26 @@ def test_a_broker_that_leaves_waits_for_its_release() -> None:
     assert not rig.asked
 
 
+def test_a_broker_that_stands_aside_wants_to_be_fenced_meanwhile() -> None:
+    rig = running()
+    rig.life.stand_aside(True)
+    assert rig.answer(heartbeat(is_fenced=True), INTERVAL_MS - 1).want_fence
+    rig.life.stand_aside(True)
+    assert not rig.asked
+    rig.life.stand_aside(False)
+    assert not rig.answer(heartbeat(is_fenced=False)).want_fence
+
+
+def test_a_broker_does_not_stand_aside_before_its_start_is_over() -> None:
+    rig = Rig()
+    rig.life.register(REGISTRATION)
+    rig.answer(BrokerRegistrationResponse(broker_epoch=1))
+    rig.life.stand_aside(True)
+    rig.life.ready()
+    rig.answer(heartbeat(is_caught_up=True))
+    assert not rig.answer(heartbeat(is_caught_up=True)).want_fence
+
+
 def test_a_broker_that_never_served_has_nothing_to_hand_over() -> None:
     rig = Rig()
     rig.life.leave()
