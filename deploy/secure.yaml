@@ -5,7 +5,8 @@
 #
 # Clients: localhost:9092, SASL_SSL with SCRAM-SHA-512; the first user is `admin`. They have to trust the authority in
 # /etc/moldau/ca.pem: `docker compose -f deploy/secure.yaml cp moldau:/etc/moldau/ca.pem .`
-# Console: http://localhost:8080. Registry: http://localhost:8081. Both ask for a login of the broker.
+# Console: http://localhost:8080. Registry: https://localhost:8081, by the same authority. Both ask for a login of the
+# broker.
 name: moldau-secure
 
 x-node: &node
@@ -16,7 +17,7 @@ x-node: &node
   restart: unless-stopped
 
 services:
-  # Once: an authority, the broker's certificate, the data directory with its first user, and what clients need.
+  # Whatever is missing: an authority, certificates, the data directory with its first user, and what clients need.
   prepare:
     <<: *node
     restart: "no"
@@ -30,6 +31,10 @@ services:
         umask 077
         test -e ca.pem || moldau cert ca --dir .
         test -e broker.pem || moldau cert issue broker --host moldau --host localhost --host "$$PUBLIC_HOST" --dir .
+        # The authority's key may have been taken away. The broker starts nevertheless.
+        test -e registry.pem ||
+          moldau cert issue registry --host registry --host localhost --host "$$PUBLIC_HOST" --dir . ||
+          echo "the registry needs /etc/moldau/registry.pem: a key and a certificate for the host 'registry'" >&2
         test -e /var/lib/moldau/meta.properties ||
           echo "$$ADMIN_PASSWORD" |
           moldau storage format --data-dir /var/lib/moldau --user admin --password-file -
@@ -69,7 +74,7 @@ services:
 
   console:
     <<: *node
-    entrypoint: [moldau, console, --listen, "0.0.0.0:8080", --registry, "http://registry:8081"]
+    entrypoint: [moldau, console, --listen, "0.0.0.0:8080", --registry, "https://registry:8081"]
     command: [--url, "http://${KAFKA_HOST:-localhost}:8080"]
     environment: &inside
       MOLDAU_BOOTSTRAP: moldau:19092
@@ -85,7 +90,8 @@ services:
 
   registry:
     <<: *node
-    entrypoint: [moldau, registry, --listener, "0.0.0.0:8081", --name, registry]
+    # The console sends its users' passwords over https only.
+    entrypoint: [moldau, registry, --listener, "0.0.0.0:8081", --certificate, /etc/moldau/registry.pem]
     environment:
       <<: *inside
       MOLDAU_COMMAND_CONFIG: /etc/moldau/registry.properties

@@ -14,7 +14,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from tests.deploy.test_compose import get
+from tests.deploy.test_compose import NO_SCHEMAS, console_page, get
 from tests.support import containers, foreign
 from tests.support.certificates import authority, issued
 from tests.support.containers import PATIENCE_S, Container, Network
@@ -24,6 +24,7 @@ from tests.support.members import wait_until
 CHART = DEPLOY / "helm" / "moldau"
 NAMESPACE, NAME = "streaming", "my-moldau"
 NODES = f"{NAME}-nodes.{NAMESPACE}.svc"
+REGISTRIES = f"{NAME}-registries.{NAMESPACE}.svc"
 CONNECTOR = json.dumps({"name": "lines", "connector.class": "FileStreamSource", "file": "/etc/hosts", "topic": "lines"})
 OUTSIDE = "node-{id}.example.org"
 SECURE = {
@@ -31,7 +32,7 @@ SECURE = {
     "sasl": {"enabled": True, "secretName": "users"},
     "config": {"min.insync.replicas": 2, "auto.create.topics.enable": True},
     "external": {"enabled": True, "host": OUTSIDE},
-    "registry": {"enabled": True, "replicas": 1},
+    "registry": {"enabled": True, "replicas": 1, "ingress": {"host": "schemas.example.org"}},
     "console": {"enabled": True},
     "connect": {"enabled": True, "connectors": {"lines.json": CONNECTOR}},
 }
@@ -40,6 +41,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "one node": {"replicas": 1, "controllers": 1},
     "brokers behind the controllers": {"replicas": 5, "storage": {"storageClassName": "fast"}, "spreadBy": ""},
     "everything": {**SECURE, "metrics": {"podMonitor": True}},
+    "registry without https": {**SECURE, "registry": {"enabled": True, "https": False}},
     "without logins": {"console": {"enabled": True}, "registry": {"enabled": True}},
     "a company's cluster": {
         "fullnameOverride": "my-moldau",
@@ -176,6 +178,22 @@ def test_no_process_has_more_rights_than_it_needs() -> None:
                 assert each["securityContext"]["capabilities"] == {"drop": ["ALL"]}
 
 
+def test_an_ingress_speaks_to_the_registry_as_it_serves() -> None:
+    for name, scheme in (("everything", "https"), ("a company's cluster", "http")):
+        ingress = only(name, "Ingress", "-registry")
+        (port,) = only(name, "Service", "-registry")["spec"]["ports"]
+        (path,) = ingress["spec"]["rules"][0]["http"]["paths"]
+        assert path["backend"]["service"]["port"]["name"] == port["name"] == scheme
+        annotations = ingress["metadata"].get("annotations", {})
+        assert annotations.get("nginx.ingress.kubernetes.io/backend-protocol", "HTTP") == scheme.upper()
+
+
+@pytest.mark.parametrize("name", ["registry without https", "a company's cluster", "without logins"])
+def test_the_registry_serves_http_without_tls_or_on_demand(name: str) -> None:
+    assert "--certificate" not in json.dumps(only(name, "Deployment", "-registry"))
+    assert f"--registry http://{NAME}-registry:8081" in json.dumps(only(name, "Deployment", "-console"))
+
+
 class Pods:
     """The pods of the chart, with secrets that somebody made, as a kubelet starts them."""
 
@@ -198,6 +216,13 @@ class Pods:
             ]
             made.append(self._start(found, names, str(index)))
         return made
+
+    def registry(self) -> Container:
+        """The first one, if they serve https."""
+        found = only(self._name, "StatefulSet", "-registry")
+        service = only(self._name, "Service", found["spec"]["serviceName"].removeprefix(NAME))["metadata"]["name"]
+        own = f"{NAME}-registry-0"
+        return self._start(found, [own, f"{own}.{service}.{NAMESPACE}.svc", f"{NAME}-registry.{NAMESPACE}"])
 
     def deployment(self, component: str) -> Container:
         found = only(self._name, "Deployment", f"-{component}")
@@ -251,7 +276,8 @@ class Pods:
 @pytest.mark.timeout(600)
 def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Path) -> None:
     containers.need()
-    made = issued("node", f"{NAME}.{NAMESPACE}", f"*.{NODES}", "*.example.org")
+    hosts = f"{NAME}.{NAMESPACE}", f"*.{NODES}", "*.example.org", f"{NAME}-registry.{NAMESPACE}", f"*.{REGISTRIES}"
+    made = issued("node", *hosts)
     certificate = {"tls.key": made.key, "tls.crt": made.certificate, "ca.crt": authority("test authority").certificate}
     with Network(tmp_path) as network:
         pods = Pods(network, "everything", {"certificate": certificate, "users": {"password": b"a-secret"}})
@@ -262,10 +288,14 @@ def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Pat
         administrator = {name: found[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
         said = nodes[1].call("moldau", "user", "create", "alice", "--generate", **administrator)
         assert said.returncode == 0, said.stderr
-        registry, console, connect = (pods.deployment(each) for each in ("registry", "console", "connect"))
-        schemas = f"http://{NAME}-registry:8081/subjects"
-        wait_until("the registry answers", lambda: get(console, schemas, "admin:a-secret") == "[]200", PATIENCE_S)
-        assert get(console, schemas).endswith("401")
+        registry = pods.registry()
+        console, connect = (pods.deployment(each) for each in ("console", "connect"))
+        trust = ["--cacert", "/etc/moldau/tls/ca.crt"]
+        schemas, login = f"https://{NAME}-registry.{NAMESPACE}:8081/subjects", ["-u", "admin:a-secret"]
+        wait_until("the registry answers", lambda: get(console, schemas, *trust, *login) == "[]200", PATIENCE_S)
+        # Other registries reach it by the name that it advertises.
+        assert f"https://$POD_NAME.{REGISTRIES}:8081" in json.dumps(only("everything", "StatefulSet", "-registry"))
+        assert get(console, f"https://{registry.names[0]}.{REGISTRIES}:8081/subjects", *trust).endswith("401")
         wait_until(
             "the console answers",
             lambda: get(registry, f"http://{NAME}-console:8080/")[-3:] in ("200", "303"),
@@ -274,6 +304,9 @@ def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Pat
         status = f"http://{NAME}-connect:8083/connectors/lines/status"
         wait_until("the connector runs", lambda: '"RUNNING"' in get(console, status), PATIENCE_S)
         assert connect.running
+        for path, shown in (("schemas", NO_SCHEMAS), ("connectors", ">lines<")):
+            page = console_page(registry, f"http://{NAME}-console:8080", path, "a-secret", f"/tmp/cookies-{path}")
+            assert shown in page, page
         # The registry's login is the administrator's.
         client = {"MOLDAU_BOOTSTRAP": f"{NAME}.{NAMESPACE}:9092", "MOLDAU_COMMAND_CONFIG": "/tmp/client.properties"}
         said = registry.call("moldau", "cluster", "brokers", "--output", "json", **client)

@@ -24,6 +24,7 @@ from tests.support.members import wait_until
 
 FILES = ["apache-kafka.yaml", "cluster.yaml", "compose.yaml", "secure.yaml"]
 DATA = "/var/lib/moldau"
+NO_SCHEMAS = "There are no schemas yet"  # the console says so only if the registry has answered
 
 
 @cache
@@ -112,9 +113,20 @@ def start(network: Network, name: str, service: dict[str, Any]) -> Container:
     return made
 
 
-def get(made: Container, url: str, login: str = "") -> str:
-    """A page, asked for inside: its content and status."""
-    return made.call("curl", "-sS", "-w", "%{http_code}", *(["-u", login] if login else []), url).stdout
+def get(made: Container, url: str, *options: str) -> str:
+    """A page, asked for inside: its content and status. `options` are curl's."""
+    return made.call("curl", "-sS", "-w", "%{http_code}", *options, url).stdout
+
+
+def console_page(made: Container, console: str, path: str, password: str, cookies: str) -> str:
+    """A page of the cluster as `admin` sees it after the login: its content and status. `cookies`: a new file."""
+    session = ["--location", "--cookie", cookies, "--cookie-jar", cookies]
+    form = get(made, console, *session)
+    found = re.search(r'action="(\S+)/login">\s*<input type="hidden" name="csrf" value="(\S+?)"', form)
+    assert found, form
+    cluster, csrf = found.groups()
+    fields = f"csrf={csrf}&user=admin&password={password}&next={cluster}/{path}"
+    return get(made, f"{console}{cluster}/login", *session, "-d", fields)
 
 
 def healthy(made: Container) -> bool:
@@ -153,6 +165,14 @@ def test_the_secure_broker_serves_who_logs_in(tmp_path: Path) -> None:
         prepare = start(network, "prepare", services["prepare"])
         wait_until("everything is prepared", lambda: not prepare.running, PATIENCE_S)
         assert prepare.stop() == [0], prepare.log.read_text()
+        # It runs again at every update, on volumes that may be older than the registry's certificate.
+        settings = network.folder("settings")
+        (settings / "registry.pem").unlink()
+        before = {path: path.read_bytes() for path in settings.iterdir()}
+        again = start(network, "prepare-again", services["prepare"])
+        wait_until("everything is prepared again", lambda: not again.running, PATIENCE_S)
+        assert again.stop() == [0], again.log.read_text()
+        assert {path: path.read_bytes() for path in before} == before
         broker = start(network, "moldau", services["moldau"])
         wait_until("the broker is healthy", lambda: healthy(broker), PATIENCE_S)
         # What the registry is given is enough for every command.
@@ -166,11 +186,13 @@ def test_the_secure_broker_serves_who_logs_in(tmp_path: Path) -> None:
         assert 'topic="orders"' in get(broker, "http://moldau:9644/metrics")
         start(network, "registry", services["registry"])
         console = start(network, "console", services["console"])
-        login = f"admin:{os.environ['ADMIN_PASSWORD']}"
-        wait_until(
-            "the registry answers", lambda: get(broker, "http://registry:8081/subjects", login) == "[]200", PATIENCE_S
-        )
-        assert get(broker, "http://registry:8081/subjects").endswith("401")
+        registry, password = services["console"]["entrypoint"][-1], os.environ["ADMIN_PASSWORD"]
+        trust = ["--cacert", "/etc/moldau/ca.pem"]
+        login = [*trust, "-u", f"admin:{password}"]
+        wait_until("the registry answers", lambda: get(broker, f"{registry}/subjects", *login) == "[]200", PATIENCE_S)
+        assert get(broker, f"{registry}/subjects", *trust).endswith("401")
         wait_until(
             "the console answers", lambda: get(console, "http://localhost:8080/")[-3:] in ("200", "303"), PATIENCE_S
         )
+        page = console_page(console, "http://localhost:8080", "schemas", password, f"{DATA}/cookies")
+        assert NO_SCHEMAS in page, page

@@ -103,6 +103,9 @@ console:
 registry:
   enabled: false
   replicas: 2
+  # With `tls` and `sasl` it serves https, with the certificate of `tls`. The console needs that to show schemas.
+  # false: plain HTTP, until the certificate has the registry's names and the clients are ready.
+  https: true
   ingress: *ingress
   resources: {}
 connect:

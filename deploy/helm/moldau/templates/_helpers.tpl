@@ -32,6 +32,16 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ include "moldau.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{- /* Not empty if the registry serves https: the console sends its users' passwords in no other way. */}}
+{{- define "moldau.registryHttps" -}}
+{{- if and .Values.registry.enabled .Values.registry.https .Values.tls.enabled .Values.sasl.enabled }}true{{ end }}
+{{- end }}
+
+{{- /* Where a registry with https is for the other registries. */}}
+{{- define "moldau.registryDomain" -}}
+{{ include "moldau.name" . }}-registries.{{ .Release.Namespace }}.svc
+{{- end }}
+
 {{- define "moldau.voters" -}}
 {{- $voters := list }}
 {{- range $id := until (int .Values.controllers) }}
@@ -50,14 +60,19 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ empty .tlsSecretName | ternary "http" "https" }}://{{ .host }}{{ .path | trimSuffix "/" }}
 {{- end }}
 
+{{- /* `https`: the process behind it serves https. */}}
 {{- define "moldau.ingress" -}}
+{{- $annotations := .ingress.annotations | default dict }}
+{{- if .https }}
+{{- $annotations = merge (dict) $annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS") }}
+{{- end }}
 {{- $name := printf "%s-%s" (include "moldau.name" .root) .component }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ $name }}
   labels: {{- include "moldau.labels" .root | nindent 4 }}
-  {{- with .ingress.annotations }}
+  {{- with $annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
@@ -75,7 +90,7 @@ spec:
         paths:
           - path: {{ .ingress.path }}
             pathType: Prefix
-            backend: {service: {name: {{ $name }}, port: {name: http}}}
+            backend: {service: {name: {{ $name }}, port: {name: {{ empty .https | ternary "http" "https" }}}}}
 {{- end }}
 
 {{- define "moldau.protocol" -}}
@@ -113,7 +128,8 @@ securityContext:
 {{- end }}
 {{- end }}
 
-{{- /* The pod of one of Moldau's other processes. `open`: others reach it; `login`: it has a login of its own. */}}
+{{- /* The pod of one of Moldau's other processes. `open`: others reach it; `login`: it has a login of its own;
+`https`: it gets the key of the certificate. */}}
 {{- define "moldau.worker" -}}
 {{- $root := .root }}
 metadata:
@@ -153,6 +169,10 @@ spec:
           value: /tmp/client.properties
         - name: POD_IP
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        {{- if .https }}
+        - name: POD_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- end }}
         {{- if and $root.Values.sasl.enabled .login }}
         - name: ADMIN_PASSWORD
           valueFrom: {secretKeyRef: {name: {{ $root.Values.sasl.secretName }}, key: {{ $root.Values.sasl.secretKey }}}}
@@ -190,7 +210,11 @@ spec:
     - name: tls
       secret:
         secretName: {{ $root.Values.tls.secretName }}
+        {{- if .https }}
+        defaultMode: 0440
+        {{- else }}
         items: [{key: ca.crt, path: ca.crt}]
+        {{- end }}
     {{- end }}
     {{- with .files }}
     - name: files

@@ -6,7 +6,9 @@
 {{- if .Values.console.ingress.host }}{{ $url = $url | default (include "moldau.url" .Values.console.ingress) }}{{ end }}
 {{- if $open }}{{ $url = $url | default (printf "http://%s-console:8080" $name) }}{{ end }}
 {{- with $url }}{{ $command = printf "%s --url '%s'" $command . }}{{ end }}
-{{- if .Values.registry.enabled }}{{ $command = printf "%s --registry http://%s-registry:8081" $command $name }}{{ end }}
+{{- $registry := printf "http://%s-registry:8081" $name }}
+{{- if include "moldau.registryHttps" . }}{{ $registry = printf "https://%s-registry.%s:8081" $name .Release.Namespace }}{{ end }}
+{{- if .Values.registry.enabled }}{{ $command = printf "%s --registry %s" $command $registry }}{{ end }}
 {{- if .Values.connect.enabled }}{{ $command = printf "%s --connect http://%s-connect:8083" $command $name }}{{ end }}
 apiVersion: apps/v1
 kind: Deployment
