@@ -176,10 +176,14 @@ class FetchSession:
             for part in topic.partitions
         )
 
+    def doubt(self) -> None:
+        """The leader may not know all positions of the follower: they count again with its next request."""
+        self.follower_epoch = UNHEARD
+
     def registered_as(self, follower_epoch: int) -> None:
         """A follower that registers anew goes on with its session: its old positions count for the new epoch too.
 
-        So they do after `FetchSessions.doubt`.
+        So they do after `doubt`.
         """
         if follower_epoch != self.follower_epoch:
             self.follower_epoch = follower_epoch
@@ -325,7 +329,7 @@ class FetchSessions:
         """
         for session in self._sessions.values():
             if session.follower == follower and session.has_any(topics):
-                session.follower_epoch = UNHEARD
+                session.doubt()
 
     def _use(self, session: FetchSession, now_ms: int) -> None:
         """It was used now, and may have another size."""

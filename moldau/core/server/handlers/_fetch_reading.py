@@ -84,6 +84,7 @@ class Reading:
         "response",
         "size",
         "syncing",
+        "unheard",
         "version",
     )
 
@@ -96,6 +97,7 @@ class Reading:
         follower = request.replica_id
         self.follower = follower if follower >= 0 else request.replica_state.replica_id  # who copies; -1: nobody
         self.positions_count = False  # a follower's: they say what it has, once for each request
+        self.unheard = False  # one of them lies behind what is written here, and cannot count yet
         self.response = FetchResponse()
         self.partitions: dict[Replica, FetchPartition] = {}  # those that bytes may come of
         self.size = 0
@@ -336,6 +338,8 @@ class Reading:
             if epoch == part.last_fetched_epoch and offset <= end_offset:  # else its log is another one
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
+        elif log.written_offset < offset <= log.end_offset:  # both had it from the last leader
+            self.unheard = True
         return None
 
     def _wrong_epoch(self, partition: Replica, epoch: int) -> PartitionData:

@@ -147,6 +147,8 @@ class SessionReading:
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
+        if reading.unheard:  # the follower does not name it again
+            session.doubt()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
 
     def finish(self) -> FetchResponse:

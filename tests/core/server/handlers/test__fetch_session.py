@@ -481,7 +481,7 @@ class Followed:
         part = FetchPartition(0, fetch_offset=self.leader.log.end_offset, partition_max_bytes=1 << 20)
         self._fetch([FetchTopic(TOPIC, TOPIC_ID, [part])], 0)
         self._session = self.answers.pop().session_id
-        self._ask()
+        self.ask()
 
     def _fetch(self, topics: list[FetchTopic], wait_ms: int, session: int = 0) -> None:
         request = FetchRequest(topics=topics, session_id=session, session_epoch=self._epoch, max_wait_ms=wait_ms)
@@ -489,9 +489,12 @@ class Followed:
         self.leader.handle(request, self.answers.append)
         self._epoch += 1
 
-    def _ask(self) -> None:
+    def ask(self) -> None:
         part = FetchPartition(0, fetch_offset=self.leader.log.end_offset, partition_max_bytes=1 << 20)
         self._fetch([FetchTopic(TOPIC, TOPIC_ID, [part])], 500, self._session)
+
+    def ask_for_nothing_new(self) -> None:
+        self._fetch([], 500, self._session)
 
     def write(self, value: bytes) -> int:
         batch = make_batch([value])
@@ -504,7 +507,7 @@ class Followed:
         (answer,) = self.answers
         self.answers.clear()
         size = len(answer.responses[0].partitions[0].records)
-        self._ask()
+        self.ask()
         return size
 
     def turns_to_copy(self) -> int:
@@ -595,6 +598,24 @@ def test_positions_count_for_the_epoch_in_which_a_follower_registers_anew() -> N
     assert partition is not None
     assert partition.in_sync is not None
     assert partition.in_sync.broker_epoch(2) == epoch + 7
+
+
+def test_a_follower_that_has_what_its_leader_has_yet_to_write_is_heard() -> None:
+    """Both had the batch from the last leader. The follower's next requests name no position: none has changed."""
+    followed = Followed()
+    leader = followed.leader
+    assert leader.partition is not None
+    assert leader.partition.in_sync is not None
+    followed.write(b"from the last leader")
+    followed.ask()
+    assert leader.log.written_offset < leader.log.end_offset
+    for _ in range(20):
+        leader.turn()
+    for _ in range(2):
+        leader.world.pass_time(600)
+        leader.turn()
+        followed.ask_for_nothing_new()
+    assert leader.partition.in_sync.followers[2].end_offset == leader.log.written_offset == leader.log.end_offset
 
 
 def test_an_old_request_that_comes_late_does_not_set_a_follower_back() -> None:
