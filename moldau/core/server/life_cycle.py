@@ -57,7 +57,7 @@ class LifeCycle:
         self.epoch = -1
         self.on_epoch: Callable[[int], None] = _nobody  # hears of each registration
         self.hint: Callable[[], str] = str  # what to do where the cluster has features that this broker lacks
-        self.replaced: Callable[[], bool] = _never  # another process is registered under this broker's id
+        self.replaced: Callable[[], bool] = _never  # a registration that this process does not know has its id
         self.forgotten: Callable[[], bool] = _never  # the metadata says nothing of this broker any more
         self.predecessor: Callable[[], int] = _no_epoch  # of an ended process of this broker that is still registered
         self.registered: Pending[bool] = Pending()
@@ -234,17 +234,18 @@ class LifeCycle:
             self._plan(min(REGISTER_AGAIN_MS, self._interval_ms) if waits else self._interval_ms)
 
     def _look_for_registration(self) -> None:
-        """Register again where another process replaced this one's registration, or an operator removed it.
+        """Register again where another request replaced this process's registration, or an operator removed it.
 
-        The request of an ended process may have come late. The controller refuses to replace a process that it hears:
-        then there are two with one id.
+        The request of an ended process may have come late, and behind it a repeated one of this process, whose answer
+        nobody waits for any more. The controller refuses to replace a process that it hears: then there are two with
+        one id.
         """
         if self.state is State.LEAVING and self.forgotten():
             self.stop()  # it has nothing to hand over
         elif self._registration is None or self._registers:
             return
         elif self.replaced():
-            log.warning("another process is registered as broker %d: registering again", self._broker_id)
+            log.warning("the registration of broker %d was replaced: registering again", self._broker_id)
             self._registers = True
         elif self.forgotten():
             log.warning("broker %d was unregistered while it runs: registering again", self._broker_id)

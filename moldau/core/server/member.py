@@ -94,7 +94,7 @@ class Member:
 
     def _is_replaced(self) -> bool:
         known = self._controller.image.brokers.get(self._configs.broker.node_id)
-        return known is not None and known.incarnation_id != self._incarnation_id
+        return known is not None and (known.incarnation_id != self._incarnation_id or known.epoch > self.life.epoch)
 
     def _is_forgotten(self) -> bool:
         """Whether an operator had this broker unregistered. Its registration may not have come here yet."""

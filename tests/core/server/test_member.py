@@ -17,6 +17,7 @@ from moldau.core.protocol.messages.broker_registration import BrokerRegistration
 from moldau.core.protocol.messages.broker_registration import Listener as BrokerListener
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord, PartitionRecord, TopicRecord
 from moldau.core.server.life_cycle import State
+from tests.support.cluster_simulation import World
 from tests.support.inprocess import InProcess
 from tests.support.member_requests import FEATURES
 from tests.support.members import wait_until
@@ -122,3 +123,26 @@ def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
         assert member.life.predecessor() == image.brokers[1].epoch
         introduce(b"its own, of now!")
         assert member.life.predecessor() == -1  # two processes have one id: the other one may live
+
+
+def test_a_broker_learns_the_epoch_that_a_repeated_request_gave_it() -> None:
+    """The request came late, when the first registration was gone, and nobody waited for its answer."""
+    world = World(0)
+    world.network.heal()
+    for machine in world.machines.values():
+        machine.start()
+    world.run(8000)
+    other, _, active = sorted((each.broker for each in world.machines.values()), key=_has_active_controller)
+    life, id = other.member.life, other.controller.broker_id
+    before = life.epoch
+    active.controller.unregister_broker(id)
+    active.controller.membership.register_broker(life._registration)
+    world.run(5000)
+    known = active.controller.image.brokers[id]
+    world.close()
+    assert life.epoch == known.epoch > before
+    assert not known.fenced
+
+
+def _has_active_controller(broker: Any) -> bool:
+    return bool(broker.controller.writer.active)
