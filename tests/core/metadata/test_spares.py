@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from moldau.core.base.ids import uuid_text
 from moldau.core.metadata import spares
 from moldau.core.metadata.altering import Alteration, Change, Op
 from moldau.core.metadata.configs import CONDITION
@@ -45,6 +46,13 @@ def test_settings_as_they_were_made_changed_and_removed() -> None:
     committed(node, controller.alter_configs([Alteration(TOPIC, "events", [Change(DURABILITY, Op.DELETE, None)])], {}))
     assert DURABILITY not in settings(controller.image)
     assert spares.amends(controller.image) == []
+
+
+def test_the_form_that_data_directories_have() -> None:
+    image = with_topics(NewTopic("events"))
+    name = f"{uuid_text(image.topics_by_name['events'].id)}.moldau.durability"
+    stored = ConfigRecord(resource_type=4, resource_name="-1", name=name, value="page-cache")
+    assert replayed(image, [stored]).config(TOPIC, "events") == {DURABILITY: "page-cache"}
 
 
 def test_copies_go_with_their_topic() -> None:
