@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import pytest
 from confluent_kafka import Producer
 
 from tests.support.admin import make_topic
@@ -53,6 +54,7 @@ def ask(address: str, path: str) -> Any:
         return error.code
 
 
+@pytest.mark.slow
 def test_any_process_answers_for_all(tmp_path: Path) -> None:
     words = [f"w{number}" for number in range(20)]
     with ExitStack() as stack:

@@ -231,6 +231,7 @@ COLUMNS = (
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(st.tuples(*COLUMNS), min_size=1, max_size=6), st.integers(1, 6))
 def test_rows_and_records_write_the_same(target: Target, rows: list[tuple[Any, ...]], batch: int) -> None:

@@ -8,7 +8,7 @@ from tests.support.directory_lives import Lives
 
 TURNS = 120
 LIVES = 4
-QUICK = 100
+QUICK = 25
 ALL = 4_100
 PART = 500
 

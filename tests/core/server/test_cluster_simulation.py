@@ -120,7 +120,7 @@ def _let_anybody_commit(patch: pytest.MonkeyPatch) -> None:
         (_move_the_watermark_back, "the high watermark of .* went back", 1),
         (_append_duplicates, "are doubled", 1),
         (_commit_positions_of_aborted_transactions, "a group stands at", 3),
-        (_let_anybody_commit, "members of .* committed", 16),
+        pytest.param(_let_anybody_commit, "members of .* committed", 16, marks=pytest.mark.slow),
         pytest.param(_keep_what_was_not_committed, "different metadata", 11, marks=pytest.mark.slow),
     ],
 )
