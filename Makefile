@@ -26,7 +26,7 @@ check: setup-run ## the quick part: style, types, layers, unit tests
 	@.venv/bin/ruff format --check --quiet
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
-	@$(PYTEST) -q -n 3 -m "not interop and not peer and not slow"
+	@$(PYTEST) -q -n 4 -m "not interop and not peer and not slow"
 	@$(PYTHON) tools/sizes.py
 
 test: setup check ## check, then real clients, durability, hostile input, the wheel
