@@ -18,7 +18,7 @@ from confluent_kafka import KafkaException
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
-from bench.failover import failover_rows, kafka_controlled_rows
+from bench.failover import Failover, failover_rows, kafka_controlled_rows
 from bench.figures import Rounds, table, write_results
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
@@ -150,7 +150,7 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
         row.warm_up(side, scale)
     for number in range(scale.rounds):
         for side in sides:
-            if filler is not None:
+            if filler is not None and not isinstance(row, Failover):  # which writes next to nothing
                 filler.fill()
             got = row.measure(side, scale, number)
             for figure, value in got.values.items():
