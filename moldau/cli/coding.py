@@ -17,7 +17,7 @@ from moldau.client.headers import headers_of
 from moldau.core.base.text import decode_text
 from moldau.registry.client import Registered, RegistryClient, RegistryRefused, RegistryUnreachable
 from moldau.registry.decoding import Decoder, resolved
-from moldau.registry.formats import SchemaError, parse
+from moldau.registry.formats import SchemaError, exact_json, parse
 
 LATEST = "latest"
 TOLD_MAX = 20  # different problems that are reported
@@ -59,7 +59,7 @@ class Decoding:
             if found.problem:
                 self._tell(found.problem)
             else:
-                put(JsonText(msgspec.json.encode(found.value)))
+                put(JsonText(exact_json.dumps(found.value)))
 
     def _tell(self, problem: str) -> None:
         if problem not in self._told and len(self._told) < TOLD_MAX:
@@ -77,7 +77,7 @@ class Encoding:
     def __call__(self, text: bytes) -> bytes:
         """A text for a schema of texts needs no quotes."""
         try:
-            return self._head + self._schema.encode(msgspec.json.decode(text))
+            return self._head + self._schema.encode(exact_json.loads(text))
         except (msgspec.DecodeError, SchemaError, RecursionError) as error:
             try:
                 return self._head + self._schema.encode(text.decode())

@@ -19,6 +19,8 @@ Position = tuple[Key, int]
 
 # Partitions whose seconds are looked for at once. The groups that are furthest behind come first.
 TIMED_MAX = 2000
+# Sink connectors start at the oldest record. For other groups without a committed offset, the start is not known.
+SINK_GROUP_PREFIX = "connect-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,10 +37,12 @@ class PartitionLag:
     end: int | None
     waiting_since_ms: int | None = None
     start: int | None = None
+    from_start: bool = False  # without a committed offset, the group reads from `start`
 
     @property
     def records(self) -> int | None:
-        return None if self.committed is None or self.end is None else max(0, self.end - self.committed)
+        offset = self.start if self.committed is None and self.from_start else self.committed
+        return None if offset is None or self.end is None else max(0, self.end - offset)
 
     @property
     def lost(self) -> int:
@@ -88,7 +92,7 @@ class LagReader:
             (
                 (ends[key] - offset, key, offset)
                 for group in groups.values()
-                for key, offset in group.committed.items()
+                for key, offset in _next_offsets(group).items()
                 if offset < ends.get(key, -1)
             ),
             reverse=True,
@@ -96,6 +100,7 @@ class LagReader:
         starts = _offsets(brokers, leaders, {key for _, key, _ in behind}, EARLIEST)
         # What was deleted unread cannot be read any more: the next record is the first there is.
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]
+        waiting = [(key, offset) for key, offset in waiting if offset < ends[key]]
         self._times = self._found_times(brokers, leaders, list(dict.fromkeys(waiting))[:TIMED_MAX], now_ms)
         return {
             name: GroupLag(
@@ -123,8 +128,18 @@ class LagReader:
         self, group: GroupState, key: Key, starts: Mapping[Key, int], ends: Mapping[Key, int]
     ) -> PartitionLag:
         committed, start = group.committed.get(key), starts.get(key)
-        since_ms = None if committed is None else self._times.get((key, max(committed, start or 0)))
-        return PartitionLag(*key, committed, ends.get(key), since_ms, start)
+        from_start = committed is None and group.name.startswith(SINK_GROUP_PREFIX)
+        if from_start and ends.get(key) == 0:
+            start = 0
+        is_known = committed is not None or from_start
+        since_ms = self._times.get((key, max(committed or 0, start or 0))) if is_known else None
+        return PartitionLag(*key, committed, ends.get(key), since_ms, start, from_start)
+
+
+def _next_offsets(group: GroupState) -> Mapping[Key, int]:
+    if not group.name.startswith(SINK_GROUP_PREFIX):
+        return group.committed
+    return {**dict.fromkeys(group.owners, 0), **group.committed}
 
 
 def _offsets(brokers: Brokers, leaders: Mapping[Key, int], keys: Iterable[Key], time_ms: int) -> dict[Key, int]:

@@ -10,7 +10,7 @@ import msgspec
 from moldau.console.page import PageError
 from moldau.registry.client import RegistryClient
 from moldau.registry.decoding import BY_ID, resolved
-from moldau.registry.formats import parse
+from moldau.registry.formats import exact_json, parse
 
 
 def encode(client: RegistryClient, schema: str, text: str) -> bytes:
@@ -22,7 +22,7 @@ def encode(client: RegistryClient, schema: str, text: str) -> bytes:
         raise PageError("Which schema? Name a subject, such as orders-value, or an id.")
     found = client.schema(int(schema)) if schema.isascii() and schema.isdigit() else client.version(schema)
     try:
-        value = msgspec.json.decode(text)
+        value = exact_json.loads(text)
     except (msgspec.DecodeError, RecursionError) as error:
         raise PageError(f"A schema needs JSON: {error}.") from None
     parsed = parse(found.kind, found.text, resolved(client, found), strict=False)

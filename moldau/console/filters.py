@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 NONE = "\u2013"
 _SIZES = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
+# Not "printable" for Python, but part of ordinary text: no-break and wide spaces, and the joiners of scripts and emoji.
+_ORDINARY = frozenset("\u00a0\u202f\u3000\u200c\u200d") | {chr(code) for code in range(0x2000, 0x200B)}
 
 
 def number(value: float | None) -> str:
@@ -52,7 +54,7 @@ def moment(ms: int | None) -> str:
 
 def plain(text: str) -> str:
     """A text of users on one line: control characters, and those that turn text around, are seen as what they are."""
-    return "".join(each if each.isprintable() else _shown(each) for each in text)
+    return "".join(each if each.isprintable() or each in _ORDINARY else _shown(each) for each in text)
 
 
 def block(text: str) -> str:

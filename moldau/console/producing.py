@@ -43,6 +43,7 @@ def send(
     told: list[tuple[Any, Any]] = []
     timeout_ms = str(int(connection.timeout_s * 1000))
     settings = {"acks": "all", "message.max.bytes": str(BYTES_MAX), "message.timeout.ms": timeout_ms}
+    settings["partitioner"] = "murmur2_random"  # as Java's producer and all of ours; librdkafka's default is CRC32
     producer = connection.producer(settings)
     producer.produce(
         topic,

@@ -9,6 +9,7 @@ import msgspec
 
 from moldau.console.masking import Mask, Part, without
 from moldau.core.protocol.batch import Record
+from moldau.registry.formats import OPAQUE_BYTES, UNKNOWN_FIELDS, exact_json
 
 Headers = Iterable[tuple[str, bytes | None]]
 
@@ -19,6 +20,7 @@ NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
 CONTROLS_SHARE = 10  # with more than one control character in so many it is no text
 UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
+_OPAQUE = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
 
 
 class Content(NamedTuple):
@@ -38,6 +40,22 @@ class Content(NamedTuple):
     def structured(self) -> bool:
         return isinstance(self.value, dict | list)
 
+    def texts(self) -> Iterable[str]:
+        """What a search looks at: the text as it is shown, and what JSON escapes or hexadecimal would hide."""
+        yield self.text
+        if self.kind == "bytes" and self.raw is not None:
+            yield self.raw.decode(errors="replace")
+        elif self.structured and "\\" in self.text:
+            waiting = [self.value]
+            while waiting:
+                each = waiting.pop()
+                if isinstance(each, str):
+                    yield each
+                elif isinstance(each, dict):
+                    waiting += [*each, *each.values()]
+                elif isinstance(each, list):
+                    waiting += each
+
 
 class Shown(NamedTuple):
     """One record. `masked`: it cannot be sent again from here."""
@@ -54,11 +72,11 @@ class Shown(NamedTuple):
 
     def texts(self) -> Iterable[str]:
         """What a search looks at."""
-        yield self.key.text
-        yield self.value.text
+        yield from self.key.texts()
+        yield from self.value.texts()
         for name, content in self.headers:
             yield name
-            yield content.text
+            yield from content.texts()
 
 
 NULL = Content("null", None, "", None)
@@ -101,9 +119,14 @@ class Reader:
             return found
         if not found.structured or found.problem:
             return Content("masked", None, UNDECODED, None)
-        value = found.value
-        for part in parts:
-            value = without(value, part.fields, part.text)
+        # The masked value is written again, so its numbers must keep their digits.
+        try:
+            value = found.value if found.schema else exact_json.loads(data)
+            for part in parts:
+                opaque = _OPAQUE if found.kind == "protobuf" else ()
+                value = without(value, (*part.fields, *opaque), part.text)
+        except RecursionError:
+            return Content("masked", None, UNDECODED, None)
         return Content(found.kind, value, written(value), None, found.schema)
 
     def _decoded(self, data: bytes, headers: Headers, is_key: bool) -> Content | None:
@@ -140,7 +163,7 @@ def written(value: Any) -> str:
     if isinstance(value, str):
         return value
     try:
-        return msgspec.json.encode(value).decode()
+        return exact_json.dumps(value).decode()
     except (TypeError, ValueError, OverflowError, RecursionError):
         return str(value)
 
@@ -155,16 +178,19 @@ def pretty(content: Content) -> str:
         return content.text
 
 
-def as_object(record: Shown) -> Mapping[str, Any]:
-    """As `moldau consume --output ndjson` writes records, so that `moldau produce` takes them; never what is masked."""
+def as_object(record: Shown, *, raw: bool = False) -> Mapping[str, Any]:
+    """As `moldau consume --output ndjson` writes records, so that `moldau produce` takes them; never what is masked.
+
+    `raw`: keys and values keep their bytes even where a schema decodes them.
+    """
     shown: dict[str, Any] = {
         "topic": record.topic,
         "partition": record.partition,
         "offset": record.offset,
         "timestamp": record.timestamp,
     }
-    _put(shown, "key", record.key)
-    _put(shown, "value", record.value)
+    _put(shown, "key", record.key, raw=raw)
+    _put(shown, "value", record.value, raw=raw)
     shown["headers"] = []
     for name, content in record.headers:
         header: dict[str, Any] = {"key": name}
@@ -173,11 +199,11 @@ def as_object(record: Shown) -> Mapping[str, Any]:
     return shown
 
 
-def _put(target: dict[str, Any], name: str, content: Content) -> None:
+def _put(target: dict[str, Any], name: str, content: Content, *, raw: bool = False) -> None:
     """Decoded by a schema or masked: the value as people read it; else the very bytes."""
     if content.kind == "null":
         target[name] = None
-    elif content.raw is None or content.schema:
+    elif content.raw is None or (content.schema and not content.problem and not raw):
         target[name] = content.value if content.structured else content.text
     else:
         try:

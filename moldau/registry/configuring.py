@@ -24,6 +24,7 @@ CONFIG_FIELDS: Mapping[str, type] = {
     "alias": str,
     "normalize": bool,
     "validateFields": bool,
+    "validateNewSchemas": bool,
     "compatibilityGroup": str,
     "compatibilityPolicy": str,
     "defaultMetadata": dict,

@@ -55,8 +55,10 @@ def canonical(state: State, parser: Parser, subject: str, given: Given, *, is_ne
     references = tuple(
         each._replace(version=version.version) for each, version in zip(given.references, there, strict=True)
     )
-    schema = parser.parse(subject, given.kind, given.text, references, strict=strict)
-    if given.normalize or state.setting_in_force(Kind.CONFIG, subject).get("normalize"):
+    config = state.setting_in_force(Kind.CONFIG, subject)
+    validates = strict and config.get("validateNewSchemas") is not False
+    schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
+    if given.normalize or config.get("normalize"):
         try:
             text = schema.normalized()
         except SchemaError as error:

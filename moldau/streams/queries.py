@@ -259,7 +259,7 @@ def _key(text: str, kinds: Sequence[Kind]) -> tuple[Any, ...]:
         return (text,)
     try:
         found: tuple[Any, ...] = msgspec.json.decode(text if len(kinds) > 1 else f"[{text}]", type=stored_row(kinds))
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise Refused(
             400, f"{text!r} is no key: several fields are a JSON array, a number is a number ({error})"
         ) from None

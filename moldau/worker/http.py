@@ -25,6 +25,7 @@ import msgspec
 logger = logging.getLogger("moldau.worker")
 
 BODY_MAX = 1 << 20
+JSON_DEPTH_MAX = 100  # far below the recursion limit, so that routes can copy, compare and store what they accept
 REQUESTS_MAX = 32
 TIME_LIMIT_S = 30.0
 CONNECTIONS_MAX = 1000  # that are kept alive; above half of it they close after their next answer
@@ -64,11 +65,25 @@ class Request(NamedTuple):
     target: str = "/"
 
     def json(self) -> Any:
-        """The body. Raises Refused where it is no JSON."""
+        """The body. Raises Refused where it is no JSON or nested too deeply."""
+        too_deep = Refused(400, f"the request's body is nested deeper than {JSON_DEPTH_MAX} levels")
         try:
-            return msgspec.json.decode(self.body)
-        except msgspec.DecodeError as error:
+            value = msgspec.json.decode(self.body)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Refused(400, f"the request's body is no JSON: {error}") from None
+        except RecursionError:
+            raise too_deep from None
+        if _is_too_deep(value):
+            raise too_deep
+        return value
+
+
+def _is_too_deep(value: Any) -> bool:
+    level = [value]
+    for _ in range(JSON_DEPTH_MAX):
+        containers = (each.values() if isinstance(each, dict) else each for each in level if type(each) in (dict, list))
+        level = [item for items in containers for item in items]
+    return any(isinstance(each, dict | list) for each in level)
 
 
 class Reply(NamedTuple):

@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 from moldau.client.cluster_state import cluster_state
 from moldau.client.config import Connection
 from moldau.client.group_lag import GroupLag, LagReader, PartitionLag
-from moldau.client.group_state import GroupState, all_groups, commit
+from moldau.client.group_state import GroupMember, GroupState, all_groups, commit
 from moldau.client.wire import Brokers
 from moldau.client.wire_admin import delete_records
 from tests.support.admin import make_topic
@@ -46,3 +46,17 @@ def test_what_is_not_known() -> None:
     parts = (PartitionLag("t", 0, None, 5), PartitionLag("t", 1, 3, None), PartitionLag("t", 2, 3, 4))
     lag = GroupLag(group, parts)
     assert (lag.records, lag.unknown, lag.seconds(0)) == (1, 2, None)
+
+
+def test_a_sink_without_commits_lags_from_the_oldest_record(brokers: Brokers, shared_connection: Connection) -> None:
+    make_topic(shared_connection.bootstrap, "unread", 2)
+    producer = Producer({"bootstrap.servers": shared_connection.bootstrap})
+    for _ in range(5):
+        producer.produce("unread", b"x", partition=0, timestamp=NOW_MS - 1000 * AGE_S)
+    producer.flush()
+    delete_records(shared_connection, {("unread", 0): 2})
+    member = GroupMember("m", "c", "h", None, (("unread", 0), ("unread", 1)))
+    groups = {name: GroupState(name, "stable", "classic", 1, members=(member,)) for name in ("connect-s", "other")}
+    found = LagReader().read(brokers, cluster_state(brokers).leaders, groups, NOW_MS)
+    assert [(lag.records, lag.unknown) for lag in found.values()] == [(3, 0), (0, 2)]
+    assert round(found["connect-s"].seconds(NOW_MS) or 0, -1) == AGE_S

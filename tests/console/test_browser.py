@@ -254,3 +254,19 @@ def test_dark_stays_dark(served: Served, tab: Tab) -> None:
     tab.page.get_by_role("button", name="Light or dark").click()
     tab.page.goto(f"{served.url}/topics")
     expect(tab.page.locator("html")).to_have_attribute("data-theme", "dark")
+
+
+def test_copy_and_download_give_the_original_text(served: Served, tab: Tab, tmp_path: Path) -> None:
+    text = '{"a":\r\n"b\u00a0\u200b"}'
+    make_topic(served.broker.bootstrap, "copied")
+    send(served.connection, "copied", None, text.encode(), [])
+    page = tab.page
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    page.goto(f"{served.url}/topics/copied/record?partition=0&offset=0")
+    page.get_by_role("button", name="Copy").click()
+    expect(page.get_by_role("button", name="Copied")).to_be_visible()
+    assert page.evaluate("navigator.clipboard.readText()") == text
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download").click()
+    download.value.save_as(tmp_path / "value")
+    assert (tmp_path / "value").read_bytes() == text.encode()

@@ -77,3 +77,25 @@ def test_objects_give_the_same_bytes_again() -> None:
 def test_json_over_several_lines() -> None:
     assert pretty(plain(b'{"a":[1]}')) == '{\n  "a": [\n    1\n  ]\n}'
     assert pretty(plain(b"12")) == "12"
+
+
+def test_a_search_sees_through_escapes_and_hexadecimal() -> None:
+    assert 'caf\u00e9 "x"' in shown(rb'{"a": ["caf\u00e9 \"x\""]}').texts()
+    assert any("order-7" in text for text in shown(b"\xff\x00order-7").texts())
+    assert not any("secret" in text for text in shown(rb'{"email": "\u0073ecret", "a": "\n"}', EMAIL).texts())
+
+
+def test_masking_keeps_digits_and_hides_undecoded_protobuf_data() -> None:
+    assert "0.12345678901234567891" in shown(b'{"email": "a", "n": 0.12345678901234567891}', EMAIL).value.text
+    value = {"more": {"@bytes": "secret"}, "@unknown_fields": {"1": ["secret"]}}
+    assert "secret" not in repr(
+        Reader("t", EMAIL, lambda *_: (value, "PROTOBUF", "1", "")).shown(0, Record(0, 0, None, b"x"))
+    )
+
+
+def test_exports_keep_bytes_that_are_not_decoded() -> None:
+    record = Record(0, 0, None, b"\0\0\0\0\0\xff")
+    failed = Reader("t", Mask(), lambda *_: (None, "", "0", "no such schema")).shown(0, record)
+    decoded = Reader("t", Mask(), lambda *_: ({"a": 1}, "AVRO", "0", "")).shown(0, record)
+    assert as_object(failed)["value_base64"] == as_object(decoded, raw=True)["value_base64"] == record.value
+    assert as_object(decoded)["value"] == {"a": 1}

@@ -10,6 +10,7 @@ import pytest
 from moldau.registry import configuring, deciding
 from moldau.registry.client import Reference
 from moldau.registry.deciding import Given
+from moldau.registry.errors import Refusal
 from moldau.registry.records import Key, Kind, Record
 from tests.support.registries import MemoryTopic, done, record, refused, register
 
@@ -191,3 +192,13 @@ def test_refusals(topic: MemoryTopic, attempt: Any, code: int) -> None:
     with refused(code):
         attempt(topic)
     assert topic.records == []
+
+
+def test_validate_new_schemas(topic: MemoryTopic) -> None:
+    text = json.dumps({"type": "enum", "name": "E", "namespace": "my-shop", "symbols": ["A"]})
+    with pytest.raises(Refusal, match="namespace"):
+        register(topic, "a", text)
+    done(topic, configuring.set_level(topic.state, "a", {"validateNewSchemas": False}))
+    assert register(topic, "a", text).version == 1
+    done(topic, configuring.delete_level(topic.state, "a"))
+    assert register(topic, "a", text).version == 1, "producers of a stored schema keep working"

@@ -224,3 +224,13 @@ def test_heads_of_requests(listener: HttpListener, head: str, status: int) -> No
     answer.close()
     connection.close()
     kept.close()
+
+
+@pytest.mark.parametrize(
+    "body", [b"[" * 101 + b"]" * 101, b'{"a":' * 50_000 + b"1" + b"}" * 50_000, b'"\xff"'], ids=len
+)
+def test_json_that_is_too_deep_or_not_utf8_is_a_client_error(body: bytes) -> None:
+    with pytest.raises(Refused) as refusal:
+        Request({}, {}, body).json()
+    assert refusal.value.status == 400
+    assert Request({}, {}, b"[" * 100 + b"]" * 100).json()

@@ -9,6 +9,7 @@ from moldau.client.wire_topics import LATEST, TopicInfo, delete_topic, offsets
 from moldau.console.failures import describe
 from moldau.console.page import Context, Page, PageError, post
 from moldau.console.pages.topics import survey
+from moldau.console.pages.trim import event_warning
 
 RECORDS, TOPICS = "records", "topics"
 
@@ -44,6 +45,9 @@ def delete(context: Context) -> Response:
     chosen, what, refused = _chosen(context), _what(context), []
     for topic in chosen:
         try:
+            if warning := event_warning(context, topic):
+                refused.append(f"{topic.name} was kept. {warning} Delete it on its own page, which asks for its name.")
+                continue
             with context.login.brokers() as brokers:
                 if what == TOPICS:
                     delete_topic(brokers, topic.name)

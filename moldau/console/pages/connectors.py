@@ -17,6 +17,7 @@ from moldau.client.errors import NotFound
 from moldau.console.connector_form import config_of, fields, shown
 from moldau.console.page import Context, Page, PageError, get, post
 from moldau.console.services import connect, connectors_seen
+from moldau.console.sink_lag import sink_lag
 from moldau.console.tables import arranged
 from moldau.console.watching import seen
 from moldau.security.acl import Operation
@@ -94,6 +95,7 @@ def show_one(context: Context) -> Response:
         config=shown(found.config) if may_see else None,
         offsets=offsets[:100] if may_see else [],
         reason=reason,
+        lag=sink_lag(context, found) if found.kind == "sink" else None,
         may_alter=_may(context, Operation.ALTER),
     )
 

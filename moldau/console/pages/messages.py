@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import csv
 import io
+import json
+import re
+from base64 import b64encode
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
@@ -13,19 +16,22 @@ from starlette.responses import Response, StreamingResponse
 
 from moldau.console import searching
 from moldau.console.failures import describe
-from moldau.console.filters import block
+from moldau.console.filters import plain
 from moldau.console.page import Context, Page, PageError, get
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.records import Shown, as_object, pretty
+from moldau.console.records import Content, Shown, as_object, pretty
 from moldau.console.searching import End, Progress, Rows, Wanted
 from moldau.console.topic_reading import LIMIT_MAX, bulk_reader, one, search, wanted, whole
+from moldau.registry.formats import exact_json
 
 EXPORT_MAX = 100_000
 EXPORT_S = 300.0
 VALUE_SHOWN = 400  # characters in the list
 DETAIL_SHOWN = 200_000
 MASKED = "Some of this record is masked: it cannot be sent again from here."
-FORMULA = ("=", "+", "-", "@", "\t")  # what spreadsheets take for one
+FORMULA = ("=", "+", "-", "@", "\t", "\r")  # what spreadsheets take for one
+# Control characters that a terminal would execute, and halves of surrogate pairs, which UTF-8 cannot hold.
+UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 def show(context: Context) -> Response:
@@ -114,26 +120,53 @@ def record(context: Context) -> Response:
         topic=topic,
         record=found,
         MASKED=MASKED,
-        texts={"key": pretty(found.key)[:DETAIL_SHOWN], "value": pretty(found.value)[:DETAIL_SHOWN]},
+        parts=[_part("key", found.key), _part("value", found.value)],
+    )
+
+
+def _part(name: str, content: Content) -> dict[str, Any]:
+    """`copied` is JSON, because HTML changes line ends and control characters; empty where the text is too large."""
+    text = pretty(content)
+    if len(text) > DETAIL_SHOWN:
+        text = content.text  # it may fit without indentation
+    copied = json.dumps(content.text) if len(text) <= DETAIL_SHOWN else ""
+    return {"name": name, "content": content, "text": text[:DETAIL_SHOWN], "length": len(text), "copied": copied}
+
+
+def download(context: Context) -> Response:
+    """The bytes of one key or value; of a masked one, the text that the page shows."""
+    topic, part = context.params["topic"], context.query.get("part", "value")
+    if part not in ("key", "value"):
+        raise PageError("part is key or value")
+    partition, offset = whole(context.query, "partition", 0, 1 << 31), whole(context.query, "offset", 0, 1 << 63)
+    found = one(context, topic, partition, offset)
+    content = found.key if part == "key" else found.value
+    if content.kind == "null":
+        raise PageError(f"The {part} of this record is null.", 404)
+    return Response(
+        content.text.encode(errors="backslashreplace") if content.raw is None else content.raw,
+        media_type="application/octet-stream",
+        headers={"content-disposition": f'attachment; filename="{topic}-{partition}-{offset}.{part}"'},
     )
 
 
 def export(context: Context) -> Response:
     """The records that a search finds, as a file."""
     topic, form = context.params["topic"], context.query.get("format", "ndjson")
-    if form not in ("ndjson", "csv"):
-        raise PageError("format is ndjson or csv")
+    if form not in ("ndjson", "raw", "csv"):
+        raise PageError("format is ndjson, raw or csv")
     asked = wanted(topic, context.query, EXPORT_MAX)
     if asked.start == searching.LIVE:
         raise PageError("A live tail has no end: choose another beginning for an export.")
     asked = Wanted(**{**{name: getattr(asked, name) for name in Wanted.__slots__}, "seconds_max": EXPORT_S})
-    lines = _csv(_found(context, asked)) if form == "csv" else _ndjson(_found(context, asked))
+    lines = _csv(_found(context, asked)) if form == "csv" else _ndjson(_found(context, asked), raw=form == "raw")
     first = next(lines, "")  # what is not there, or not allowed, is a page and no file
+    suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
     return StreamingResponse(
         _in_thread(lines, first),
         media_type=kind,
-        headers={"content-disposition": f'attachment; filename="{topic}.{form}"'},
+        headers={"content-disposition": f'attachment; filename="{topic}.{suffix}"'},
     )
 
 
@@ -145,28 +178,48 @@ def _found(context: Context, asked: Wanted) -> Iterator[list[Shown]]:
             yield each.rows if isinstance(each, Rows) else []
 
 
-def _ndjson(found: Iterator[list[Shown]]) -> Iterator[str]:
+def _ndjson(found: Iterator[list[Shown]], *, raw: bool) -> Iterator[str]:
     for rows in found:
-        yield "".join(f"{msgspec.json.encode(as_object(each)).decode()}\n" for each in rows)
+        yield "".join(f"{exact_json.dumps(as_object(each, raw=raw)).decode()}\n" for each in rows)
 
 
 def _csv(found: Iterator[list[Shown]]) -> Iterator[str]:
-    head = "partition,offset,timestamp,key,value,headers\r\n"
+    head = "partition,offset,timestamp,key,value,headers,key_base64,value_base64\r\n"
     for rows in found:
         text = io.StringIO(head)
         text.seek(0, io.SEEK_END)
         head = ""
         writer = csv.writer(text)
         for each in rows:
-            headers = msgspec.json.encode({name: content.text for name, content in each.headers}).decode()
-            texts = (each.key.text, each.value.text, headers if each.headers else "")
-            writer.writerow([each.partition, each.offset, each.timestamp, *map(as_cell, texts)])
+            cells = as_cell(each.key.text), as_cell(each.value.text)
+            exact = _exact(each.key, cells[0]), _exact(each.value, cells[1])
+            writer.writerow([each.partition, each.offset, each.timestamp, *cells, _headers_cell(each), *exact])
         yield text.getvalue()
 
 
+def _exact(content: Content, cell: str) -> str:
+    """The bytes as Base64, where the cell differs from them."""
+    return "" if content.raw is None or content.raw == cell.encode() else _as_base64(content.raw)
+
+
+def _as_base64(data: bytes) -> str:
+    text = b64encode(data).decode()
+    return f" {text}" if text.startswith(FORMULA) else text  # Base64 decoders skip the space
+
+
+def _headers_cell(record: Shown) -> str:
+    """A JSON object by name. A repeated name has a list of values; bytes are {"base64": ...}."""
+    values: dict[str, list[Any]] = {}
+    for header in as_object(record)["headers"]:
+        value = header["value"] if "value" in header else {"base64": header["value_base64"]}
+        values.setdefault(header["key"], []).append(value)
+    text = msgspec.json.encode({name: each if len(each) > 1 else each[0] for name, each in values.items()}).decode()
+    return UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text) if values else ""
+
+
 def as_cell(text: str) -> str:
-    """A text that no spreadsheet takes for a formula, and no terminal for an order."""
-    text = text if text.isprintable() else block(text)
+    """A text that no spreadsheet takes for a formula, and no terminal for a command."""
+    text = UNSAFE.sub(lambda found: plain(found[0]), text)
     return f"'{text}" if text.startswith(FORMULA) else text
 
 
@@ -177,6 +230,7 @@ PAGE = Page(
         get("/topics/{topic}", show),
         get("/topics/{topic}/stream", stream),
         get("/topics/{topic}/record", record),
+        get("/topics/{topic}/download", download),
         get("/topics/{topic}/export", export),
     ],
 )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-import msgspec
 from starlette.responses import Response
 
 from moldau.client.wire_topics import TopicInfo
@@ -21,7 +20,8 @@ from moldau.console.records import Content, Shown, pretty
 from moldau.console.services import registry
 from moldau.console.topic_reading import one, whole
 from moldau.core.base.errors import MoldauError
-from moldau.registry.formats import SchemaError
+from moldau.registry.decoding import frame
+from moldau.registry.formats import SchemaError, exact_json
 
 FORMS = (
     (producing.TEXT, "Text or JSON"),
@@ -66,8 +66,10 @@ def _form(
 
 def _field(content: Content) -> Field:
     """What gives the content again; of what a serializer wrote, its JSON with the schema's id."""
-    if content.schema.isdigit() and not content.problem:
-        text = pretty(content) if content.structured else msgspec.json.encode(content.value).decode()
+    # The form writes the id before the data, so it cannot reproduce a record that has the id in a header.
+    framed = frame(content.raw or b"")
+    if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
+        text = pretty(content) if content.structured else exact_json.dumps(content.value).decode()
         return Field(producing.SCHEMA, text, content.schema)
     return producing.as_field(_bytes(content))
 

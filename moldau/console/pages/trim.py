@@ -5,11 +5,15 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.wire_admin import delete_records
-from moldau.client.wire_topics import EARLIEST, LATEST, Key, TopicInfo, offsets
+from moldau.client.wire_topics import EARLIEST, LATEST, Key, TopicInfo, offsets, settings
 from moldau.console.page import Context, Page, PageError, post
-from moldau.console.pages.topic import find
+from moldau.console.pages.topic import find, topic_page
 from moldau.console.topic_reading import whole
 from moldau.core.base.errors import ErrorCode, KafkaError
+
+APPEND_CONDITION = "moldau.append.condition"
+EVENTS = "This is an event topic: its records are the only history of its streams."
+MAYBE_EVENTS = "You may not read this topic's settings, so it may be an event topic."
 
 
 def trim(context: Context) -> Response:
@@ -21,6 +25,19 @@ def trim(context: Context) -> Response:
     wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends.get(key, 0)) > starts.get(key, 0)}
     if not wanted:
         raise PageError("Nothing was deleted: there are no records before that offset.")
+    count = sum(offset - starts[key] for key, offset in wanted.items())
+    if context.form.get("name", "").strip() != topic.name and (warning := event_warning(context, topic)):
+        fields = {name: context.form.get(name, "") for name in ("partition", "before")}
+        return topic_page(
+            context,
+            "topic_trim.html",
+            "partitions",
+            topic=topic,
+            warning=warning,
+            count=count,
+            fields=fields,
+            status=400,
+        )
     try:
         delete_records(context.login.connection, wanted)
     except KafkaError as error:
@@ -29,9 +46,17 @@ def trim(context: Context) -> Response:
         raise PageError(
             "Nothing was deleted: records of a compacted topic can be deleted only while its cleanup.policy has delete."
         ) from None
-    count = sum(offset - starts[key] for key, offset in wanted.items())
     text = f"{count} record{'' if count == 1 else 's'} of {topic.name} {'was' if count == 1 else 'were'} deleted."
     return context.done(text, context.url("topics", topic.name, "partitions"))
+
+
+def event_warning(context: Context, topic: TopicInfo) -> str:
+    """Why the topic's name must be typed first; empty for an ordinary topic."""
+    if "DESCRIBE_CONFIGS" not in topic.may:
+        return MAYBE_EVENTS
+    with context.login.brokers() as brokers:
+        found = settings(brokers, topic.name)
+    return EVENTS if any(each.name == APPEND_CONDITION and each.value != "none" for each in found) else ""
 
 
 def _chosen(context: Context, topic: TopicInfo) -> list[Key]:

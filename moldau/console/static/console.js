@@ -75,11 +75,15 @@
   document.addEventListener("click", async (event) => {
     const copy = event.target.closest("[data-copy]");
     if (!copy) return;
-    const source = copy.closest("#record").querySelector(`[data-copied="${copy.dataset.copy}"]`);
+    const text = JSON.parse(copy.dataset.copy);
     if (navigator.clipboard) {
-      await navigator.clipboard.writeText(source.textContent);
+      await navigator.clipboard.writeText(text);
     } else { // browsers have no clipboard for pages without TLS from another machine
-      getSelection().selectAllChildren(source);
+      document.addEventListener("copy", (copying) => {
+        copying.clipboardData.setData("text/plain", text);
+        copying.preventDefault();
+      }, { once: true });
+      getSelection().selectAllChildren(copy);
       document.execCommand("copy");
       getSelection().removeAllRanges();
     }

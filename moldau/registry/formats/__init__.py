@@ -16,6 +16,8 @@ from moldau.registry.formats.errors import SchemaError, excerpt
 __all__ = ["KINDS", "Named", "Schema", "SchemaError", "parse"]
 
 KINDS = ("AVRO", "JSON", "PROTOBUF")
+# Keys in decoded Protobuf messages for data that the schema does not describe.
+OPAQUE_BYTES, UNKNOWN_FIELDS = "@bytes", "@unknown_fields"
 
 
 class Named(NamedTuple):

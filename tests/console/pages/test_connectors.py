@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -81,3 +82,8 @@ def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: 
         page = web.get("/connectors/show?connector=broken").text
     assert ("PostgreSQL does not answer" in page) != hidden
     assert ("ConnectionError: the text is hidden" in page) == hidden
+
+
+def test_a_sink_that_failed_before_its_first_commit(full: Full) -> None:
+    until(lambda: "State failed" in full.web.get("/connectors/show?connector=broken").text)
+    assert re.search(r"Lag 3\s00\d", full.web.get("/connectors/show?connector=broken").text)

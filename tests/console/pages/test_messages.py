@@ -84,7 +84,15 @@ def masked(filled: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[We
 def test_masked_fields_are_on_no_page(masked: Web) -> None:
     everywhere = [
         masked.get(f"/topics/filled/{path}").source
-        for path in ("stream", "stream?q=ann@x", "record?partition=0&offset=0", "export", "export?format=csv")
+        for path in (
+            "stream",
+            "stream?q=ann@x",
+            "record?partition=0&offset=0",
+            "export",
+            "export?format=csv",
+            "export?format=raw",
+            "download?partition=0&offset=0",
+        )
     ]
     assert not any("ann@x" in page or "SUM" in page for page in everywhere)
     assert '"matched":0' in everywhere[1]
@@ -95,3 +103,18 @@ def test_masked_records_cannot_be_sent_again(masked: Web) -> None:
     assert masked.get("/topics/filled/produce?partition=0&offset=0").status == 403
     assert masked.post("/topics/filled/resend", {"partition": "0", "offset": "0"}).status == 403
     assert "Send again" not in masked.get("/topics/filled/record?partition=0&offset=0").text
+
+
+def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcess) -> None:
+    web.post("/topics", {"name": "exact", "partitions": "1"})
+    connection, text = Connection.build(f"127.0.0.1:{broker.port}", ""), "a\u00a0b\r\nc\u200b"
+    producing.send(connection, "exact", b"=1", text.encode(), [("h", b"1"), ("h", b"\xff"), ("n", None)])
+    producing.send(connection, "exact", None, b"x" * 200_000 + b"end", [])
+    table = web.get("/topics/exact/export?format=csv&from=oldest&limit=1").source
+    (row,) = csv.DictReader(io.StringIO(table, newline=""))
+    assert (row["value"], row["value_base64"], row["key"], row["key_base64"]) == (text, "", "'=1", "PTE=")
+    assert json.loads(row["headers"]) == {"h": ["1", {"base64": "/w=="}], "n": None}
+    page = web.get("/topics/exact/record?partition=0&offset=1")
+    assert "Truncated: only the first" in page.text
+    assert "data-copy" not in page.source
+    assert web.get("/topics/exact/download?partition=0&offset=1").source == "x" * 200_000 + "end"

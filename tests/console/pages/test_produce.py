@@ -6,6 +6,7 @@ import html
 
 from moldau.client.config import Connection
 from moldau.console import producing
+from moldau.core.protocol.partitioner import partition_of
 from tests.console.pages.conftest import Full
 from tests.support.inprocess import InProcess
 from tests.support.web import Web
@@ -59,3 +60,14 @@ def test_what_cannot_be_written(web: Web) -> None:
     web.post("/topics/refusing/produce", {"value": "x"})
     nowhere = web.post("/topics/refusing/resend", {"partition": "0", "offset": "0", "to": "not-there"})
     assert (nowhere.status, "not-there" in nowhere.text) == (404, True)
+
+
+def test_keys_are_partitioned_as_by_javas_producer(web: Web) -> None:
+    web.post("/topics", {"name": "keyed", "partitions": "5"})
+    for key in ("a", "bb", "ccc"):
+        partition = partition_of(key.encode(), 5)
+        assert f"partition {partition}," in web.post("/topics/keyed/produce", {"key": key, "value": "x"}).text
+        assert (
+            f"partition {partition},"
+            in web.post("/topics/keyed/resend", {"partition": str(partition), "offset": "0"}).text
+        )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from moldau.client.config import Connection
 from moldau.console import producing
+from tests.support.admin import make_topic
 from tests.support.inprocess import InProcess
 from tests.support.web import Web
 
@@ -33,3 +34,14 @@ def test_what_cannot_be_deleted(web: Web) -> None:
     assert "there are no records before" in web.post("/topics/bare/trim", {"before": "5"}).text
     assert web.post("/topics/bare/trim", {"partition": "7"}).status == 404
     assert web.post("/topics/bare/trim", {"before": "all"}).status == 400
+
+
+def test_an_event_topic_needs_its_name(web: Web, broker: InProcess) -> None:
+    address = f"127.0.0.1:{broker.port}"
+    make_topic(address, "history", 1, {"moldau.append.condition": "key-version"})
+    producing.send(Connection.build(address, ""), "history", b"k", b"x", [("moldau.version", b"1")])
+    for fields in ({}, {"name": "other"}):
+        assert "This is an event topic" in web.post("/topics/history/trim", fields).text
+    for what in ("records", "topics"):
+        assert "history was kept" in web.post("/chosen-topics/delete", {"topic": "history", "what": what}).text
+    assert "1 record of history was deleted." in web.post("/topics/history/trim", {"name": "history"}).text

@@ -34,7 +34,7 @@ _MAX_FIXED_SIZE: Final = 2**31 - 1
 class Parser:
     """Knows the named types that it has seen: texts that others refer to are parsed first, by the same parser.
 
-    `strict` refuses defaults that do not fit their type, as registries do for new schemas; stored ones may have them.
+    `strict` rejects invalid namespaces and defaults of another type, as in new schemas; stored ones may have them.
     """
 
     def __init__(self, *, strict: bool = True) -> None:
@@ -94,8 +94,15 @@ class Parser:
             labels.add(branch.label)
         return Union(branches=branches)
 
-    def _record(self, node: dict[str, Any], space: str, where: str) -> NamedType:
+    def _checked_name(self, node: dict[str, Any], space: str, where: str) -> Name:
         name = _name(node, space, where)
+        if self.strict and name.space:
+            for part in name.space.split("."):
+                _check_name(part, f"the namespace of {excerpt(name.full)}")
+        return name
+
+    def _record(self, node: dict[str, Any], space: str, where: str) -> NamedType:
+        name = self._checked_name(node, space, where)
         where = f"record {excerpt(name.full)}"
         record = Record(name=name, is_error=node["type"] == "error", **_described(node, name, where))
         earlier = self.named.get(name.full)
@@ -154,7 +161,7 @@ class Parser:
             raise SchemaError(f"{where}: the default {given} is not of type {excerpt(wanted)}{hint}")
 
     def _enum(self, node: dict[str, Any], space: str, where: str) -> NamedType:
-        name = _name(node, space, where)
+        name = self._checked_name(node, space, where)
         where = f"enum {excerpt(name.full)}"
         symbols = _needed(node, "symbols", where)
         if not isinstance(symbols, list) or not all(isinstance(symbol, str) for symbol in symbols):
@@ -175,7 +182,7 @@ class Parser:
         )
 
     def _fixed(self, node: dict[str, Any], space: str, where: str) -> NamedType:
-        name = _name(node, space, where)
+        name = self._checked_name(node, space, where)
         where = f"fixed {excerpt(name.full)}"
         size = _needed(node, "size", where)
         if type(size) is not int or not 0 <= size <= _MAX_FIXED_SIZE:

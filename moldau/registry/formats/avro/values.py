@@ -68,9 +68,12 @@ class Codec:
     @bounded
     def decode(self, payload: bytes) -> Any:
         try:
-            return self._reader(self._type)(payload, 0)[0]
+            value, end = self._reader(self._type)(payload, 0)
         except (IndexError, struct.error):
             raise SchemaError("the data ends in the middle of a value: it was written with another schema") from None
+        if end < len(payload):
+            raise SchemaError(f"{len(payload) - end} bytes follow the value: it was written with another schema")
+        return value
 
     @bounded
     def encode(self, value: Any) -> bytes:
@@ -319,7 +322,10 @@ def _cut(data: bytes, position: int, length: int) -> tuple[bytes, int]:
 
 def _read_string(data: bytes, position: int) -> tuple[Any, int]:
     text, position = _read_bytes(data, position)
-    return text.decode("utf-8", "replace"), position
+    try:
+        return text.decode(), position
+    except UnicodeDecodeError:
+        raise SchemaError("a string is not valid UTF-8") from None
 
 
 def _read_fixed(size: int) -> Reader:
@@ -443,7 +449,7 @@ def _write_real(packer: struct.Struct) -> Writer:
     def write(value: Any, out: bytearray) -> None:
         number = _NOT_IN_JSON.get(value, value) if isinstance(value, str) else value
         try:
-            if type(number) not in (int, float):
+            if isinstance(number, bool) or not isinstance(number, int | float):
                 raise Misfit("a number", value)
             out += packer.pack(number)
         except (OverflowError, struct.error):

@@ -7,7 +7,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from moldau.registry.formats import json_text
+from moldau.registry.formats import exact_json, json_text
 from moldau.registry.formats.errors import SchemaError, bounded, excerpt
 from moldau.registry.formats.json_schema.comparison import incompatibilities
 from moldau.registry.formats.json_schema.documents import Document
@@ -56,14 +56,14 @@ class JsonSchema:
     @bounded
     def decode(self, payload: bytes) -> Any:
         try:
-            return json.loads(payload, parse_constant=str, parse_float=_number)
+            return json.loads(payload, parse_constant=str, parse_float=_number, object_pairs_hook=_object)
         except ValueError as error:
             raise SchemaError(f"the data is no JSON: {excerpt(str(error), 200)}") from None
 
     @bounded
     def encode(self, value: Any) -> bytes:
         try:
-            data = json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
+            data = exact_json.spaced(value).encode()
         except (ValueError, TypeError) as error:
             raise SchemaError(f"no JSON: {excerpt(str(error), 200)}") from None
         wrong = complaint(self.document, value, len(data))
@@ -73,9 +73,17 @@ class JsonSchema:
 
 
 def _number(digits: str) -> float | str:
-    """Numbers beyond what a double holds stay text: JSON has no infinity."""
-    number = float(digits)
+    """Numbers beyond the range of a double stay text: JSON has no infinity."""
+    number = exact_json.number(digits)
     return number if math.isfinite(number) else digits
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """A repeated key is an error, because a dict would hide all but its last value."""
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise ValueError("an object has the same key twice")
+    return found
 
 
 def _sorted(value: Any) -> Any:

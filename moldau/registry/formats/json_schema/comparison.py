@@ -9,6 +9,7 @@ one.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
@@ -286,17 +287,31 @@ class _Demands:
 
     def _has_same(self, key: str) -> bool:
         if key == "unevaluatedItems":
-            return False  # It depends on the whole schema, and the whole schema is not the same.
+            # A plain tail is compared like "items". Any other depends on the whole schema, which is not the same.
+            return not self._part.lonely_refs and facts.has_plain_tail(self._schema)
+        if key == "contains":
+            return self._contains_holds()
         if key == "unevaluatedProperties":
             # Else it is compared like additionalProperties.
             return "additionalProperties" in self._schema or not facts.has_applicators(self._schema)
         if key in _BY_NAME:
             return self._comparison.same_entries(self._leaves, self._part, key)
-        partners = [key, *(("minContains", "maxContains") if key == "contains" else ())]
-        return all(
-            partner not in self._schema or self._comparison.same_keyword(self._leaves, self._part, partner)
-            for partner in partners
-        )
+        return self._comparison.same_keyword(self._leaves, self._part, key)
+
+    def _contains_holds(self) -> bool:
+        """Whether every array of the writer has enough matching items, and not too many."""
+        wanted = self._part.at(self._schema["contains"])
+        least, most = _contains_range(self._part)
+        has_enough, has_few = least == 0, most == math.inf
+        for leaf in self._leaves:
+            if "contains" not in leaf.schema:
+                continue
+            low, high = _contains_range(leaf)
+            if low >= least and not self._comparison.check([leaf.at(leaf.schema["contains"])], wanted, self._path):
+                has_enough = True
+            if high <= most and self._comparison.same_keyword([leaf], self._part, "contains"):
+                has_few = True
+        return has_enough and has_few
 
     def _choices(self) -> Iterator[str]:
         for key in ("anyOf", "oneOf"):
@@ -469,6 +484,12 @@ class _Demands:
                     f'the data may lack {excerpt(name)}; do not require it, or give it a "default"',
                     f"/required/{excerpt(name)}",
                 )
+
+
+def _contains_range(node: Node) -> tuple[float, float]:
+    if node.lonely_refs:  # older drafts have no such bounds
+        return 1, math.inf
+    return node.schema.get("minContains", 1), node.schema.get("maxContains", math.inf)
 
 
 def _is_type(schema: Any) -> bool:

@@ -132,8 +132,16 @@ def item(nodes: Iterable[Node], index: int | None) -> list[Node]:
     found = []
     for node in nodes:
         first, others = items(node.schema)
+        if not node.lonely_refs and has_plain_tail(node.schema):  # older drafts ignore the keyword
+            others = node.schema["unevaluatedItems"]
         found.append(node.at(first[index] if index is not None and index < len(first) else others))
     return found
+
+
+def has_plain_tail(schema: dict[str, Any]) -> bool:
+    """Whether "unevaluatedItems" describes exactly the items after the listed ones."""
+    rest = "additionalItems" if isinstance(schema.get("items"), list) else "items"
+    return "unevaluatedItems" in schema and not (rest in schema or "contains" in schema or has_applicators(schema))
 
 
 def additional(schema: dict[str, Any]) -> Any:

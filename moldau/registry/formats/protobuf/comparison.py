@@ -43,6 +43,12 @@ class _Comparison:
 
     def differences(self) -> Iterator[str]:
         """Follow every message of the writer's own file, and what its fields lead to."""
+        package, before = self._reader.file.package, self._writer.file.package
+        if package != before:
+            yield (
+                f"PACKAGE_CHANGED at #/: the package is {excerpt(before)!r} in the data and {excerpt(package)!r} in "
+                "this schema; keep the package"
+            )
         theirs, ours = (messages({"": side.file}) for side in (self._writer, self._reader))
         by_short_name = {self._short(name, 0): name for name in ours}
         self._waiting = []
@@ -63,7 +69,7 @@ class _Comparison:
                 raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} messages")
 
     def _short(self, name: str, side: int) -> str:
-        """A message's name inside its package: packages may change."""
+        """A message's name inside its package. A changed package is reported once, not for each message."""
         package = next((package for package in self._packages[side] if name.startswith(package)), ".")
         return name[len(package) :]
 

@@ -7,13 +7,18 @@ and with 64-bit numbers as numbers. A message that is not the first of the file 
 
 from __future__ import annotations
 
+import json
+import math
+from base64 import b64encode
+from contextlib import suppress
 from typing import Any
 
 from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor
-from google.protobuf.message import DecodeError, EncodeError
+from google.protobuf.message import DecodeError, EncodeError, Message
+from google.protobuf.unknown_fields import UnknownFieldSet
 
-from moldau.registry.formats import limits
+from moldau.registry.formats import OPAQUE_BYTES, UNKNOWN_FIELDS, limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 from moldau.registry.formats.protobuf.linking import Linked
 
@@ -26,16 +31,78 @@ def decode(linked: Linked, payload: bytes) -> Any:
     message = message_factory.GetMessageClass(descriptor)()
     try:
         message.ParseFromString(payload[position:])
-        value = json_format.MessageToDict(
-            message,
-            preserving_proto_field_name=True,
-            always_print_fields_with_no_presence=True,
-            descriptor_pool=linked.pool,
-        )
-    except (DecodeError, TypeError, ValueError) as error:
+        value = _as_json(message, linked.pool)
+    except (DecodeError, json_format.Error, TypeError, ValueError) as error:
         raise SchemaError(f"the data is no {descriptor.full_name}: {excerpt(str(error), 200)}") from None
     _with_numbers(descriptor, value)
     return value if indexes == [0] else {descriptor.full_name: value}
+
+
+def _as_json(message: Any, pool: Any) -> Any:
+    """Protobuf's JSON mapping. Where that would fail or drop data, the message is converted field by field."""
+    known = type(message)()
+    known.CopyFrom(message)
+    known.DiscardUnknownFields()
+    if len(known.SerializePartialToString()) == len(message.SerializePartialToString()):
+        with suppress(DecodeError, json_format.Error, TypeError, ValueError):
+            return _mapped(message, pool)
+    if message.DESCRIPTOR.full_name == "google.protobuf.Any":
+        return {"@type": message.type_url, OPAQUE_BYTES: b64encode(message.value).decode()}
+    is_well_known = message.DESCRIPTOR.full_name.startswith("google.protobuf.")
+    value: dict[str, Any] = {}
+    for field, content in message.ListFields():
+        name = f"[{field.full_name}]" if field.is_extension else field.name
+        if _holds_messages(field):
+            value[name] = _nested(field, content, pool)
+            if field.is_extension:
+                known.ClearExtension(field)
+            else:
+                known.ClearField(field.name)
+        elif is_well_known:  # such as a Timestamp after the year 9999, which has no text form
+            value[name] = _scalar(content)
+    if not is_well_known:
+        value = _mapped(known, pool) | value
+    if unknown := _unknown(UnknownFieldSet(message)):
+        value[UNKNOWN_FIELDS] = unknown
+    return value
+
+
+def _mapped(message: Any, pool: Any) -> Any:
+    return json_format.MessageToDict(
+        message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True, descriptor_pool=pool
+    )
+
+
+def _holds_messages(field: Any) -> bool:
+    kind = field.message_type
+    if kind is not None and kind.GetOptions().map_entry:
+        kind = kind.fields_by_name["value"].message_type
+    return kind is not None
+
+
+def _nested(field: Any, content: Any, pool: Any) -> Any:
+    if field.message_type.GetOptions().map_entry:
+        return {
+            str(key).lower() if isinstance(key, bool) else str(key): _as_json(content[key], pool) for key in content
+        }
+    return _as_json(content, pool) if isinstance(content, Message) else [_as_json(each, pool) for each in content]
+
+
+def _scalar(content: Any) -> Any:
+    if isinstance(content, bytes):
+        return b64encode(content).decode()
+    if isinstance(content, float):
+        return content if math.isfinite(content) else json.dumps(content)
+    return content if isinstance(content, int | str) else [_scalar(each) for each in content]
+
+
+def _unknown(fields: Any) -> dict[str, list[Any]]:
+    """Fields that the schema does not have, by number: integers, bytes as Base64, and groups."""
+    found: dict[str, list[Any]] = {}
+    for field in fields:
+        value = _scalar(field.data) if isinstance(field.data, int | bytes) else _unknown(field.data)
+        found.setdefault(str(field.field_number), []).append(value)
+    return found
 
 
 def encode(linked: Linked, value: Any) -> bytes:

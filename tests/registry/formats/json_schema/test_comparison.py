@@ -161,3 +161,21 @@ def test_the_work_is_bounded(monkeypatch) -> None:
         differences({"type": "integer"}, many)
     assert differences({"type": "integer"}, {"$defs": {**chain, "a40": TEXT}, "$ref": "#/$defs/a0"})
     assert differences({"$ref": "#"}, {"$ref": "#"}) == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "compatible"),
+    [
+        ({"contains": {"type": "integer"}, "minContains": 4}, {"contains": {"type": "number"}, "minContains": 2}, True),
+        ({"contains": {"const": 1}, "minContains": 0}, {"contains": {"const": 1}}, False),
+        ({"contains": {"const": 1}, "maxContains": 2}, {"contains": {"const": 1}, "maxContains": 3}, True),
+        ({"contains": {"const": 1}, "maxContains": 2}, {"contains": {"type": "number"}, "maxContains": 2}, False),
+        ({"prefixItems": [{"const": 1}], "unevaluatedItems": False}, {"unevaluatedItems": {"type": "number"}}, True),
+        ({"prefixItems": [{"const": "a"}], "unevaluatedItems": False}, {"unevaluatedItems": {"type": "number"}}, False),
+        ({}, {"unevaluatedItems": False}, False),
+    ],
+)
+def test_contains_and_unevaluated_items(old: dict[str, object], new: dict[str, object], compatible: bool) -> None:
+    base = {"$schema": "https://json-schema.org/draft/2020-12/schema", "type": "array"}
+    writer, reader = (parse("JSON", json.dumps(base | each)) for each in (old, new))
+    assert (reader.incompatibilities(writer) == []) == compatible

@@ -67,14 +67,16 @@ def test_required_fields_can_neither_be_added_nor_removed() -> None:
     assert differences("message A { optional int32 a = 1; }", "message A { required int32 a = 1; }", "proto2") == []
 
 
-def test_packages_may_change_and_imported_messages_count() -> None:
+def test_a_package_change_is_incompatible_and_imported_messages_count() -> None:
     def order(package: str, kind: str) -> object:
         other = Named("other.proto", f'syntax = "proto3"; package {package}.o; message Line {{ {kind} n = 1; }}')
         text = f'syntax = "proto3"; package {package}; import "other.proto"; message Order {{ o.Line line = 1; }}'
         return parse("PROTOBUF", text, [other])
 
-    assert order("a", "int32").incompatibilities(order("b", "int64")) == []
-    (reason,) = order("a", "int32").incompatibilities(order("b", "string"))
+    assert order("a", "int32").incompatibilities(order("a", "int64")) == []
+    (reason,) = order("a", "int32").incompatibilities(order("b", "int64"))
+    assert reason.startswith("PACKAGE_CHANGED")
+    (reason,) = order("a", "int32").incompatibilities(order("a", "string"))
     assert "at #/Line/1" in reason
 
 

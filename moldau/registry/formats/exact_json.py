@@ -1,0 +1,71 @@
+"""JSON of records, read and written without losing digits. Schemas themselves use `json_text`."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+from typing import Any, Self
+
+import msgspec
+
+
+class Number(float):
+    """A JSON number that a double cannot hold. It computes as the nearest double and is written with its own digits."""
+
+    digits: str
+
+    def __new__(cls, digits: str) -> Self:
+        number = super().__new__(cls, digits)
+        number.digits = digits
+        return number
+
+    def __str__(self) -> str:
+        return self.digits
+
+
+def number(digits: str) -> float:
+    """A plain float where that is the same number, else a `Number`."""
+    nearest = float(digits)
+    try:
+        is_exact = repr(nearest) == digits or Decimal(repr(nearest)) == Decimal(digits)
+    except ArithmeticError:  # an exponent too large for Decimal
+        is_exact = False
+    return nearest if is_exact else Number(digits)
+
+
+def _digits(value: Any) -> msgspec.Raw:
+    if not isinstance(value, Number):
+        raise TypeError(f"JSON cannot hold a {type(value).__name__}")
+    return msgspec.Raw(value.digits)
+
+
+_DECODER = msgspec.json.Decoder(float_hook=number)
+_ENCODER = msgspec.json.Encoder(enc_hook=_digits)
+
+
+def loads(data: bytes | str) -> Any:
+    """Raises what `msgspec.json.decode` raises."""
+    return _DECODER.decode(data)
+
+
+def dumps(value: Any) -> bytes:
+    """Without spaces."""
+    try:
+        return _ENCODER.encode(value)
+    except UnicodeEncodeError:  # half of a surrogate pair can only be written as an escape
+        return spaced(value, ensure_ascii=True).encode()
+
+
+def spaced(value: Any, *, ensure_ascii: bool = False) -> str:
+    """As `json.dumps` writes it. Raises ValueError for NaN and TypeError for what JSON cannot hold."""
+    if isinstance(value, Number):
+        return value.digits
+    if isinstance(value, dict):
+        pairs = (
+            f"{spaced(str(key), ensure_ascii=ensure_ascii)}: {spaced(item, ensure_ascii=ensure_ascii)}"
+            for key, item in value.items()
+        )
+        return f"{{{', '.join(pairs)}}}"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(spaced(item, ensure_ascii=ensure_ascii) for item in value)}]"
+    return json.dumps(value, ensure_ascii=ensure_ascii, allow_nan=False)
