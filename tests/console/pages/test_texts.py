@@ -69,7 +69,10 @@ def test_every_page_that_a_link_leads_to(evil: Full) -> None:
         seen.add(address)
         answer = evil.web.client.get(address)
         assert answer.status_code < 500, address
-        if "json" not in answer.headers["content-type"]:
+        if answer.headers["content-type"] == "application/octet-stream":  # a record's bytes, which no browser renders
+            assert answer.headers["content-disposition"].startswith("attachment;")
+            assert answer.headers["x-content-type-options"] == "nosniff"
+        elif "json" not in answer.headers["content-type"]:
             for text, wrong in ((answer.text, _MARKUP), (_FIELDS.sub("", answer.text), _CONTROLS)):
                 if found := wrong.search(text):
                     written[address] = text[max(0, found.start() - 80) : found.end() + 20]
