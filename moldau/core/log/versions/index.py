@@ -274,7 +274,9 @@ def _newest(claims: Sequence[Claim]) -> dict[bytes, tuple[int, int, int]]:
     ids: dict[bytes, list[bytes]] = {}
     for key, _, id in claims:
         ids.setdefault(key, []).append(id)
-    return {key: (number, version, _digest(ids[key])) for number, (key, version, _) in enumerate(claims)}
+    newest = {key: (number, version) for number, (key, version, _) in enumerate(claims)}
+    # One digest per key: one per record would be quadratic in the size of an append.
+    return {key: (number, version, _digest(ids[key])) for key, (number, version) in newest.items()}
 
 
 def _digest(ids: list[bytes]) -> int:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.versions.claims import Claim
 from moldau.core.log.versions.index import VersionIndex
@@ -86,3 +88,15 @@ def test_a_key_without_records_begins_again() -> None:
     assert index.judge([claim("a", 1)]) is None
     assert index.judge([claim("b", 2)]) is None
     assert index.entries() == {b"b": (1, 2)}
+
+
+def test_the_ids_of_a_key_are_digested_once_per_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+
+    def digest(ids: list[bytes]) -> int:
+        sizes.append(len(ids))
+        return 1
+
+    monkeypatch.setattr("moldau.core.log.versions.index._digest", digest)
+    VersionIndex().take([claim("a", version, "id") for version in range(1, 101)], 0)
+    assert sizes == [100]
