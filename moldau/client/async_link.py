@@ -60,7 +60,8 @@ class AsyncLink(asyncio.Protocol):
         self._awaited: deque[_Awaited] = deque()
         self._leaving: list[bytes] = []
         self._received = bytearray()
-        self._watch: asyncio.TimerHandle | None = None
+        self._watch: asyncio.Handle | None = None
+        self._watch_at = 0.0  # uvloop's handle for a deadline that has passed has no when()
 
     @classmethod
     async def open(cls, address: tuple[str, int], settings: Mapping[str, str], timeout_s: float) -> Self:
@@ -141,13 +142,15 @@ class AsyncLink(asyncio.Protocol):
                 self._leave()
         deadline = self._loop.time() + self._timeout_s + extra_s
         self._awaited.append(_Awaited(correlation, api, version, response, answer, deadline))
-        watch = self._watch
-        if watch is None:
-            self._watch = self._loop.call_at(deadline, self._look)
-        elif len(self._awaited) == 1 and deadline < watch.when():  # it was for an answer that might have taken longer
-            watch.cancel()
-            self._watch = self._loop.call_at(deadline, self._look)
+        # A later timer was set for a response that was allowed to take longer.
+        if self._watch is None or (len(self._awaited) == 1 and deadline < self._watch_at):
+            self._set_watch(deadline)
         return answer
+
+    def _set_watch(self, deadline: float) -> None:
+        if self._watch is not None:
+            self._watch.cancel()
+        self._watch, self._watch_at = self._loop.call_at(deadline, self._look), deadline
 
     def _leave(self) -> None:
         leaving, self._leaving = self._leaving, []
@@ -163,7 +166,7 @@ class AsyncLink(asyncio.Protocol):
         if deadline <= self._loop.time():
             self._fail(f"no answer from {self._place} in time")
         else:
-            self._watch = self._loop.call_at(deadline, self._look)
+            self._set_watch(deadline)
 
     def close(self) -> None:
         """What is under way fails."""

@@ -6,7 +6,9 @@ whether that is safe. Never here: groups, producer ids, what is in a record.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import asyncio
+import contextlib
+from collections import Counter
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.async_link import AsyncLink
@@ -35,6 +37,8 @@ LATEST = -1
 EARLIEST = -2
 READ_COMMITTED = 1
 PARTITION_BYTES = 1 << 20
+LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
+NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
 
 R = TypeVar("R")
 
@@ -66,14 +70,22 @@ class AsyncTopic:
         self.name = name
         self.id = bytes(16)
         self.leaders: list[Leader | None] = []
+        self.brokers: list[Address] = []
         self._connection = connection
         # By address; those on which answers are waited for, by partition too: answers come in the order of requests.
         self._links: dict[tuple[Address, int], AsyncLink] = {}
+        self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncLink]] = {}
+        self._in_flight: Counter[tuple[int, Address]] = Counter()  # by partition and presumed leader
+        self._watcher: asyncio.Task[None] | None = None
+        self._responsive: Address | None = None  # the broker that responded last
 
     async def open(self) -> None:
         """Ask who leads the partitions. Raises NotFound, MadeAgain, Unreachable, LoginFailed, KafkaError."""
+        await self._refresh(self._responsive)
+
+    async def _refresh(self, first: Address | None) -> None:
         request = MetadataRequest([MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
-        answer = await self.ask_any(request, MetadataResponse)
+        answer = await self._ask_first(first, request, MetadataResponse)
         nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
         (topic,) = answer.topics
         if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -83,9 +95,13 @@ class AsyncTopic:
         if topic.topic_id != self.id and any(self.id):
             raise MadeAgain(f"The topic {self.name} was deleted and made again: its offsets mean other records now")
         self.id = topic.topic_id
-        self.leaders = [None] * len(topic.partitions)
+        self.brokers = list(nodes.values())
+        known, self.leaders = dict(enumerate(self.leaders)), [None] * len(topic.partitions)
         for part in topic.partitions:
-            if part.leader_id in nodes:
+            leader = known.get(part.partition_index)
+            if leader is not None and 0 <= part.leader_epoch < leader.epoch:  # this broker's metadata is stale
+                self.leaders[part.partition_index] = leader
+            elif part.leader_id in nodes:
                 self.leaders[part.partition_index] = Leader(nodes[part.leader_id], part.leader_epoch)
 
     async def ask_controller(self, request: Any, response: type[R]) -> R:
@@ -97,51 +113,119 @@ class AsyncTopic:
         return await (await self._link(nodes[answer.controller_id])).ask(request, response)
 
     async def ask_any(self, request: Any, response: type[R]) -> R:
-        """Ask one of the bootstrap servers. Raises Unreachable, LoginFailed."""
+        """Send a request that changes nothing to any broker. Raises Unreachable, LoginFailed."""
+        return await self._ask_first(self._responsive, request, response)
+
+    async def _ask_first(self, first: Address | None, request: Any, response: type[R]) -> R:
+        """The first response of any broker. A frozen one accepts connections, so its time-out is not waited for."""
+        bootstrap = [split_address(server) for server in self._connection.bootstrap.split(",")]
+        left = list(dict.fromkeys([*([first] if first else []), *bootstrap, *self.brokers]))
+        asked: dict[asyncio.Task[R], Address] = {}
         problem: Unreachable | None = None
-        for server in self._connection.bootstrap.split(","):
-            try:
-                link = await self._link(split_address(server))
-                return await link.ask(request, response)
-            except Unreachable as error:
-                problem = problem or error
+        try:
+            while left or asked:
+                if left:
+                    address = left.pop(0)
+                    asked[asyncio.create_task(self._ask(address, request, response))] = address
+                patience = NEXT_BROKER_S if left else None
+                done, _ = await asyncio.wait(asked, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    address = asked.pop(task)
+                    try:
+                        answer = task.result()
+                    except Unreachable as error:
+                        problem = problem or error
+                    else:
+                        self._responsive = address
+                        return answer
+        finally:
+            for task in asked:
+                task.cancel()
+                task.add_done_callback(_discard_outcome)
         raise problem or Unreachable("no bootstrap server was named")
+
+    async def _ask(self, address: Address, request: Any, response: type[R]) -> R:
+        return await (await self._link(address)).ask(request, response)
 
     async def _link(self, address: Address, waiting: int = -1) -> AsyncLink:
         key = address, waiting
         link = self._links.get(key)
-        if link is None or link.closed:
-            settings: Mapping[str, str] = self._connection.settings
-            link = await AsyncLink.open(address, settings, self._connection.timeout_s)
-            other = self._links.get(key)
-            if other is not None and not other.closed:  # somebody else was faster
-                link.close()
-                return other
-            self._links[key] = link
+        if link is not None and not link.closed:
+            return link
+        task = self._connecting.get(key)
+        if task is None or task.done():
+            task = self._connecting[key] = asyncio.create_task(self._connect(key))
+            task.add_done_callback(_discard_outcome)
+        await asyncio.wait([task])  # shared: a caller that is cancelled must not cancel it
+        if task.cancelled():
+            raise Unreachable(f"the connection to {address[0]}:{address[1]} was closed")
+        return task.result()
+
+    async def _connect(self, key: tuple[Address, int]) -> AsyncLink:
+        link = self._links[key] = await AsyncLink.open(key[0], self._connection.settings, self._connection.timeout_s)
         return link
 
-    async def _leader_link(self, partition: int, *, waits: bool = False) -> AsyncLink:
+    async def _leader(self, partition: int) -> Leader:
         leader = self.leaders[partition]
         if leader is None:
             await self.open()
             leader = self.leaders[partition]
             if leader is None:
                 raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self.name}-{partition} has no leader")
+        return leader
+
+    async def _ask_leader(
+        self, partition: int, leader: Leader, request: Any, response: type[R], wait_s: float = 0
+    ) -> R:
+        """Raises Unreachable as soon as another broker leads the partition."""
+        key = partition, leader.address
+        self._in_flight[key] += 1
+        if len(self.brokers) > 1 and (self._watcher is None or self._watcher.done()):
+            self._watcher = asyncio.create_task(self._watch_leaders())
         try:
-            return await self._link(leader.address, partition if waits else -1)
+            link = await self._link(leader.address, partition if wait_s else -1)
+            return await link.ask(request, response, wait_s)
         except Unreachable:
-            self.leaders[partition] = None  # another one may lead by now
+            if self.leaders[partition] == leader:
+                self.leaders[partition] = None  # another one may lead by now
             raise
+        finally:
+            self._in_flight[key] -= 1
+            if not self._in_flight[key]:
+                del self._in_flight[key]
+
+    async def _watch_leaders(self) -> None:
+        """Fail the requests that wait for a former leader: if it is frozen or cut off, it will not say so itself."""
+        turn = 0
+        while True:
+            await asyncio.sleep(LEADER_CHECK_S)
+            if not self._in_flight or not self.brokers:
+                return
+            turn += 1  # the brokers take turns, because an isolated one responds with stale metadata
+            with contextlib.suppress(MoldauError):  # the requests report their own errors
+                await self._refresh(self.brokers[turn % len(self.brokers)])
+            for partition, address in list(self._in_flight):
+                leader = self.leaders[partition]
+                if leader is not None and leader.address != address:
+                    self._disconnect((address, -1))
+                    self._disconnect((address, partition))
+
+    def _disconnect(self, key: tuple[Address, int]) -> None:
+        if (task := self._connecting.pop(key, None)) is not None:
+            task.cancel()
+        if (link := self._links.pop(key, None)) is not None:
+            link.close()
 
     async def append(self, partition: int, batch: bytes) -> int:
         """Append one batch with acks=all; its base offset.
 
         Raises KafkaError where it was refused. After Unreachable it may be in the log or not.
         """
-        link = await self._leader_link(partition)
+        leader = await self._leader(partition)
         data = TopicProduceData(self.name, self.id, [PartitionProduceData(partition, batch)])
         timeout_ms = int(self._connection.timeout_s * 1000)
-        answer = await link.ask(ProduceRequest(None, ALL, timeout_ms, [data]), ProduceResponse)
+        request = ProduceRequest(None, ALL, timeout_ms, [data])
+        answer = await self._ask_leader(partition, leader, request, ProduceResponse)
         part = answer.responses[0].partition_responses[0]
         if part.error_code:
             self._failed(partition, part.error_code)
@@ -153,17 +237,15 @@ class AsyncTopic:
 
         One call at a time may wait for a partition.
         """
-        link = await self._leader_link(partition, waits=max_wait_ms > 0)
-        leader = self.leaders[partition]
-        epoch = -1 if leader is None else leader.epoch
-        asked = FetchPartition(partition, epoch, offset, partition_max_bytes=PARTITION_BYTES)
+        leader = await self._leader(partition)
+        asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=PARTITION_BYTES)
         request = FetchRequest(
             max_wait_ms=max_wait_ms,
             min_bytes=1,
             isolation_level=READ_COMMITTED,
             topics=[FetchTopic(self.name, self.id, [asked])],
         )
-        answer = await link.ask(request, FetchResponse, max_wait_ms / 1000)
+        answer = await self._ask_leader(partition, leader, request, FetchResponse, max_wait_ms / 1000)
         code = answer.error_code or answer.responses[0].partitions[0].error_code
         if code:
             self._failed(partition, code)
@@ -183,13 +265,15 @@ class AsyncTopic:
         return await self._offset(partition, EARLIEST)
 
     async def _offset(self, partition: int, when: int) -> int:
-        link = await self._leader_link(partition)
+        leader = await self._leader(partition)
         asked = ListOffsetsTopic(self.name, [ListOffsetsPartition(partition, -1, when)])
-        answer = await link.ask(ListOffsetsRequest(-1, READ_COMMITTED, [asked]), ListOffsetsResponse)
+        request = ListOffsetsRequest(-1, READ_COMMITTED, [asked])
+        answer = await self._ask_leader(partition, leader, request, ListOffsetsResponse)
         part = answer.topics[0].partitions[0]
         if part.error_code:
             self._failed(partition, part.error_code)
             raise KafkaError(ErrorCode(part.error_code), f"{self.name}-{partition}")
+        await self.open()  # ListOffsets has no topic id: check that the name still means this topic
         return part.offset
 
     def _failed(self, partition: int, code: int) -> None:
@@ -197,5 +281,14 @@ class AsyncTopic:
             self.leaders[partition] = None
 
     def close(self) -> None:
-        for link in self._links.values():
-            link.close()
+        if self._watcher is not None:
+            self._watcher.cancel()
+            self._watcher = None
+        for key in {*self._links, *self._connecting}:
+            self._disconnect(key)
+
+
+def _discard_outcome(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging the error of a task that nobody waits for any more."""
+    if not task.cancelled():
+        task.exception()

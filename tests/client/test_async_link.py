@@ -129,3 +129,14 @@ def test_ends_that_misbehave() -> None:
 def test_nobody_there() -> None:
     with pytest.raises(Unreachable, match=r"no broker answers at 127\.0\.0\.1:1"):
         asyncio.run(AsyncLink.open(("127.0.0.1", 1), {}, 30))
+
+
+def test_a_deadline_that_has_passed_on_uvloop(tmp_path: Path) -> None:
+    async def case(port: int) -> None:
+        link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
+        link._set_watch(0)  # for this uvloop gives a Handle, not a TimerHandle
+        assert (await link.ask(MetadataRequest([]), MetadataResponse)).brokers
+        link.close()
+
+    with InProcess(tmp_path) as broker:
+        uvloop.run(case(broker.port))

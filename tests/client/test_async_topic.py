@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Iterator
 
 import pytest
 
-from moldau.client.async_topic import AsyncTopic, MadeAgain
-from moldau.client.errors import NotFound
+from moldau.client.async_topic import AsyncTopic, Leader, MadeAgain
+from moldau.client.errors import NotFound, Unreachable
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.admin import make_topic
 from tests.support.inprocess import InProcess
@@ -68,3 +69,23 @@ def test_a_name_that_no_topic_can_have(broker: InProcess) -> None:
         topic.close()
 
     asyncio.run(case())
+
+
+def test_a_frozen_former_leader_is_not_waited_for(broker: InProcess) -> None:
+    make_topic(f"127.0.0.1:{broker.port}", "moved", 1, {})
+
+    async def case(frozen: tuple[str, int]) -> None:
+        topic = AsyncTopic(connection_to(broker.port), "moved")
+        await topic.open()
+        topic.leaders[0], topic._responsive = Leader(frozen, 0), frozen
+        topic.brokers.append(frozen)
+        with pytest.raises(Unreachable, match="was closed"):  # not a time-out
+            await topic.append(0, make_batch())
+        assert await topic.append(0, make_batch()) == 0
+        topic.id = bytes([1]) * 16
+        with pytest.raises(MadeAgain):
+            await topic.end(0)
+        topic.close()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        asyncio.run(case(listener.getsockname()))
