@@ -139,7 +139,10 @@ def append(
     for text in events:
         try:
             event = json.loads(text)
-            payloads.append(Payload(str(event["type"]), json.dumps(event, ensure_ascii=False).encode()))
+            if not isinstance(event["type"], str):
+                raise TypeError
+            # NaN and Infinity are not JSON: no store could read the event.
+            payloads.append(Payload(event["type"], json.dumps(event, ensure_ascii=False, allow_nan=False).encode()))
         except (ValueError, KeyError, TypeError):
             raise CliError(f'{text} is no JSON object with a "type"', code=Exit.USAGE) from None
 

@@ -5,12 +5,15 @@ Lives here: the names of types, decoding, and what is done with events of types 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import contextlib
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Union
 
 import msgspec
 
-from moldau.eventstore.errors import UnknownEvent
+from moldau.eventstore.callbacks import require_sync, sync_result
+from moldau.eventstore.errors import InvalidEvent, UnknownEvent
 from moldau.eventstore.log import Payload, Stored
 
 Upcast = Callable[[dict[str, Any]], msgspec.Struct]
@@ -40,17 +43,46 @@ class Codec:
             raise ValueError("events: all types need the same tag_field")
         self._known = frozenset(self._names.values())
         self._upcast = dict(upcast)
+        for name, function in self._upcast.items():
+            require_sync(function, f"the upcaster of {name!r}")
         union: Any = Union[types]  # noqa: UP007 - made at run time
         self._one = msgspec.json.Decoder(union)
         self._many = msgspec.json.Decoder(list[union])
         self._encode = msgspec.json.Encoder().encode
 
     def encode(self, event: msgspec.Struct) -> Payload:
-        """Raises TypeError for an event of another store."""
+        """Raises TypeError for an event of another store, InvalidEvent for one that could not be read back."""
+        return self.round_trip(event)[0]
+
+    def round_trip(self, event: msgspec.Struct) -> tuple[Payload, Any]:
+        """The stored form of an event, and the event that readers will get from it. Raises as `encode`."""
         name = self._names.get(type(event))
         if name is None:
             raise TypeError(f"{type(event).__name__} is not among the events of this store")
-        return Payload(name, self._encode(event))
+        data = self._encode(event)
+        try:
+            decoded = self._one.decode(data)
+        except msgspec.MsgspecError as error:
+            raise InvalidEvent(
+                f"{type(event).__name__} was not appended, because it could not be read back: {error}. "
+                "Give its fields values of their declared types"
+            ) from None
+        if b"null" in data and _has_non_finite(msgspec.to_builtins(event)):
+            raise InvalidEvent(
+                f"{type(event).__name__} was not appended: JSON has no NaN or Infinity, so it would be read back "
+                "with None. Use a Decimal or a string for such values"
+            )
+        return Payload(name, data), decoded
+
+    def may_be(self, stored: Stored, types: Collection[type]) -> bool:
+        """Whether an event that does not decode could be of one of `types`."""
+        if stored.type in self._upcast:
+            return True
+        names = [stored.type] if stored.type else []
+        with contextlib.suppress(msgspec.MsgspecError, KeyError):  # other producers may omit the header
+            names.append(msgspec.json.decode(stored.data, type=dict[str, Any])[self._tag_field])
+        tags = [each.__struct_config__.tag for each in types if issubclass(each, msgspec.Struct)]
+        return not names or any(name in tags for name in names)
 
     def decode(self, stored: Stored) -> Any:
         """Raises UnknownEvent."""
@@ -62,7 +94,7 @@ class Codec:
         except msgspec.MsgspecError as error:
             raise UnknownEvent(self._problem(stored, str(error))) from None
         fields.pop(self._tag_field, None)
-        return upcast(fields)
+        return sync_result(upcast(fields), f"the upcaster of {stored.type!r}")
 
     def decode_all(self, data: Sequence[bytes]) -> list[Any] | None:
         """Many events at once, much faster; None if that cannot be: then they are decoded one by one.
@@ -82,6 +114,14 @@ class Codec:
         if stored.type not in self._known:
             return f"{where} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
         return f"{where} does not fit its type {stored.type!r}: {why}"
+
+
+def _has_non_finite(value: Any) -> bool:
+    if isinstance(value, float):
+        return not math.isfinite(value)
+    if isinstance(value, dict):
+        value = list(value.values())
+    return isinstance(value, list | tuple) and any(map(_has_non_finite, value))
 
 
 def _tag_of(event: type[msgspec.Struct]) -> str:

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
+from moldau.eventstore.callbacks import require_sync
+
 S = TypeVar("S")  # a state
 C = TypeVar("C")  # a command
 
@@ -21,3 +23,7 @@ class Decider(Generic[C, S]):
     initial: Callable[[], S]
     decide: Callable[[C, S], Iterable[Any]]
     evolve: Callable[[S, Any], S]
+
+    def __post_init__(self) -> None:
+        for name in ("initial", "decide", "evolve"):
+            require_sync(getattr(self, name), f"a decider's {name}")

@@ -19,5 +19,9 @@ class Conflict(StoreError):
         self.actual = actual
 
 
+class InvalidEvent(StoreError):
+    """An event that could not be read back as it is. Nothing was appended."""
+
+
 class UnknownEvent(StoreError):
     """An event that the store's `events` and `upcast` do not describe; the text says where it lies."""

@@ -25,15 +25,25 @@ class Follower:
         self._index = index
         self._locks = [asyncio.Lock() for _ in range(log.partitions)]
         self._begun = [0] * log.partitions
+        # The number of the last catch-up that ran to its end, and its error. A cancelled one does not count.
+        self._ended: list[tuple[int, Exception | None]] = [(0, None)] * log.partitions
 
     async def catch_up(self, partition: int) -> None:
         """Have the index hold everything that was acknowledged before this call."""
         asked = self._begun[partition]
         async with self._locks[partition]:
-            if self._begun[partition] > asked:
-                return  # somebody else's began later than this call
-            self._begun[partition] += 1
-            await self._read_up(partition)
+            number, failure = self._ended[partition]
+            if number > asked:  # it began after this call, so its outcome is this call's too
+                if failure is not None:
+                    raise failure
+                return
+            number = self._begun[partition] = self._begun[partition] + 1
+            try:
+                await self._read_up(partition)
+            except Exception as error:
+                self._ended[partition] = number, error
+                raise
+            self._ended[partition] = number, None
 
     async def _read_up(self, partition: int) -> None:
         index, end, held = self._index, -1, 0

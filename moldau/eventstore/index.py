@@ -15,6 +15,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Sequence
 
+from moldau.eventstore.errors import StoreError
 from moldau.eventstore.log import Page, Stored
 
 FORMAT = "2"
@@ -43,23 +44,23 @@ class StreamIndex:
     def __init__(self, path: str, identity: str) -> None:
         self._database = sqlite3.connect(path, isolation_level=None, timeout=10)
         run = self._database.execute
+        self._path, self._identity = path, identity
         self._has_ids = False  # whether ids have an index
         run("PRAGMA journal_mode=WAL")
         run("PRAGMA synchronous=OFF" if not path else "PRAGMA synchronous=NORMAL")
         run(f"PRAGMA cache_size=-{CACHE_KIB}")
         self._database.executescript(_TABLES)
+        run("BEGIN IMMEDIATE")  # or two processes that start together could both empty it
         about = dict(run("SELECT name, value FROM about"))
         if about != {"identity": identity, "format": FORMAT}:
-            run("BEGIN IMMEDIATE")
             for table in ("events", "joined", "positions", "about"):
                 run(f"DELETE FROM {table}")
             self._database.executemany("INSERT INTO about VALUES (?, ?)", [("identity", identity), ("format", FORMAT)])
-            run("COMMIT")
+        run("COMMIT")
 
     def position(self, partition: int) -> int:
         """The offset from which on the log is not in here."""
-        row = self._database.execute("SELECT next_offset FROM positions WHERE partition = ?", (partition,)).fetchone()
-        return row[0] if row else 0
+        return self._known(partition)[0]
 
     def start(self, partition: int) -> int:
         """Where the log begins: older events are gone."""
@@ -86,11 +87,23 @@ class StreamIndex:
         run("COMMIT")
 
     def _known(self, partition: int) -> tuple[int, int]:
-        """Up to where a partition is in here, and where its log began then."""
-        row = self._database.execute(
-            "SELECT next_offset, start_offset FROM positions WHERE partition = ?", (partition,)
+        """Up to where a partition is in here, and where its log began then. Raises StoreError."""
+        identity, next_offset, start_offset = self._database.execute(
+            "SELECT value, next_offset, start_offset FROM about LEFT JOIN positions ON partition = ? "
+            "WHERE name = 'identity'",
+            (partition,),
         ).fetchone()
-        return row or (0, 0)
+        if identity != self._identity:
+            raise StoreError(
+                f"the index {self._path} now belongs to another topic, or to a recreated one: "
+                "give each topic an index file of its own, and open the store again"
+            )
+        return next_offset or 0, start_offset or 0
+
+    def first_version(self, stream: str) -> int:
+        """The oldest version of a stream that the log still has; 0 for none."""
+        row = self._database.execute("SELECT min(version) FROM events WHERE stream = ?", (stream,)).fetchone()
+        return row[0] or 0
 
     def version(self, stream: str) -> int:
         """The newest version of a stream; 0 for none."""

@@ -7,6 +7,7 @@ one batch. It can be sent again, since the broker knows the newest append of a s
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import re
 import time
@@ -41,7 +42,9 @@ CANARY = "moldau.canary"
 
 _CONFLICT = re.compile(r"MOLDAU_VERSION_CONFLICT expected=(\d+) actual=(\d+)( pending=1)?")
 _FIRST_PAUSE_S = 0.02
-_LONGEST_PAUSE_S = 1.0
+_LONGEST_PAUSE_S = 0.25  # adds to the time that an election takes
+
+logger = logging.getLogger("moldau.eventstore")
 
 T = TypeVar("T")
 
@@ -65,7 +68,7 @@ class TopicLog:
                 raise
             await self.create()
             await self._patiently(topic.open)
-        await self._check_condition()
+        await self._patiently(self._check_condition)
         self.partitions = len(topic.leaders)
         self.identity = topic.id.hex()
 
@@ -84,7 +87,7 @@ class TopicLog:
 
     async def _check_condition(self) -> None:
         name = self._topic.name
-        asked = DescribeConfigsResource(TOPIC, name, [CONDITION])
+        asked = DescribeConfigsResource(TOPIC, name, list(CONDITIONS))
         answer = await self._topic.ask_any(DescribeConfigsRequest([asked]), DescribeConfigsResponse)
         (result,) = answer.results
         if result.error_code:
@@ -97,13 +100,22 @@ class TopicLog:
         if values[CONDITION] != CONDITIONS[CONDITION]:
             raise StoreError(
                 f"The topic {name} was not made for events, and cannot be changed: choose another name, and the store "
-                f"makes the topic; or make it yourself with {CONDITION}=key-version"
+                f"makes the topic; or make it yourself with {CONDITION}=key-version and retention.ms=-1"
+            )
+        limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _limits(values.get(key))]
+        if limits:
+            logger.warning(
+                "The event topic %s has %s: old events will be deleted, and their streams can then no longer be "
+                "loaded. Set retention.ms=-1 and retention.bytes=-1 on the topic",
+                name,
+                " and ".join(limits),
             )
 
     def fork(self) -> TopicLog:
         log = TopicLog(self._connection, self._topic.name, self.partitions)
         log.identity = self.identity
         log._topic.id, log._topic.leaders = self._topic.id, list(self._topic.leaders)
+        log._topic.brokers = self._topic.brokers
         return log
 
     def partition_of(self, stream: str) -> int:
@@ -202,6 +214,10 @@ class TopicLog:
 
 class _Pending(Conflict):
     """The newest version is of a transaction that is still open."""
+
+
+def _limits(retention: str | None) -> bool:
+    return retention is not None and not retention.startswith("-")
 
 
 def _needs_moldau(topic: str) -> str:

@@ -25,6 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from moldau.client.errors import Unreachable
+from moldau.eventstore.callbacks import require_sync, sync_result
 from moldau.eventstore.positions import Position
 from moldau.eventstore.store import Recorded, Store
 from moldau.worker.backoff import Backoff
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 
     from moldau.eventstore.views import View
 
-Handler = Callable[["Connection", Recorded], None]
+Handler = Callable[["Connection", Recorded], object]
 H = TypeVar("H", bound=Callable[..., None])
 T = TypeVar("T")
 
@@ -66,6 +67,7 @@ class Projection:
         """Decorates the function that takes events of these types: (connection, event with its place)."""
 
         def register(handler: H) -> H:
+            require_sync(handler, f"a handler of projection {self.name}")
             for event in events:
                 if event in self._handlers:
                     raise ValueError(f"projection {self.name}: {event.__name__} has a handler already")
@@ -81,7 +83,7 @@ class Projection:
             if handler is None:
                 continue
             try:
-                handler(database, recorded)
+                sync_result(handler(database, recorded), "a handler")
             except Exception as error:
                 error.add_note(f"projection {self.name}, at version {recorded.version} of stream {recorded.stream!r}")
                 raise
@@ -104,6 +106,8 @@ class Projection:
         """
         from moldau.eventstore.views import DatabaseAway, MovedOn, View
 
+        if progress is not None:
+            require_sync(progress, "progress")
         view = View(self, database)
         # One thread: a connection to SQLite belongs to the one that opened it.
         with ThreadPoolExecutor(1, f"view-{self.name}") as thread:
@@ -145,7 +149,7 @@ class Projection:
         begun, first = time.monotonic(), sum(position.offsets)
         if once and _reached(position, end):
             return
-        async with aclosing(store.batches(after=position)) as batches:
+        async with aclosing(store.batches(after=position, needed=self._handlers)) as batches:
             async for batch in batches:
                 for start in range(0, max(1, len(batch.events)), AT_ONCE):
                     events = batch.events[start : start + AT_ONCE]
@@ -165,7 +169,7 @@ class Projection:
                         span.end()
                     position = behind
                     if progress is not None:
-                        progress(_progress(position, end, first, time.monotonic() - begun))
+                        sync_result(progress(_progress(position, end, first, time.monotonic() - begun)), "progress")
                 if once and _reached(position, end):
                     return
 

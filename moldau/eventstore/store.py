@@ -10,6 +10,7 @@ Lives here: what a call means. The topic is `native.py`'s, the local index `inde
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
@@ -17,27 +18,32 @@ from contextlib import aclosing
 from datetime import UTC, datetime
 from types import TracebackType
 from typing import Any, NamedTuple, Self, TypeVar
+from uuid import UUID
 
 import msgspec
 
 from moldau.client.config import Connection, from_java
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.eventstore.callbacks import sync_result
 from moldau.eventstore.codec import Codec, Upcast
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.errors import Conflict
+from moldau.eventstore.errors import Conflict, StoreError, UnknownEvent
 from moldau.eventstore.folded import Folded, Kept
 from moldau.eventstore.following import Follower
 from moldau.eventstore.index import StreamIndex
 from moldau.eventstore.log import EventLog, Page, Payload, Stored
 from moldau.eventstore.native import TopicLog
 from moldau.eventstore.positions import Position
+from moldau.eventstore.turns import Turns
 from moldau.worker.tracing import Tracer, ambient_tracer
 
 DEFAULT_SERVER = "localhost:9092"
 ID_BYTES_MAX = 36
 PAGE = 500  # events of a stream that are read at once
 WAIT_S = 10.0
+
+logger = logging.getLogger("moldau.eventstore")
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -116,6 +122,7 @@ class Store:
         self._index_path = "" if index is None else os.fspath(index)
         self._opened: tuple[StreamIndex, Follower] | None = None
         self._folded = Folded()
+        self._turns = Turns()
         self.tracer: Tracer | None = None  # of the program, if it has set up OpenTelemetry when the store is opened
 
     def connect(self, connection: Connection) -> None:
@@ -155,15 +162,21 @@ class Store:
     # -- writing
 
     async def append(
-        self, stream: str, events: Sequence[Any], *, expected: int | None = None, id: str | None = None
+        self, stream: str | UUID, events: Sequence[Any], *, expected: int | None = None, id: str | UUID | None = None
     ) -> Appended:
         """Append events to a stream, all or none.
 
         `expected`: the version the stream must be at, 0 for one without events; None: whichever it is at. `id` names
         this append (36 bytes at most): made again with the same id it changes nothing and gives the first outcome.
-        Raises Conflict. After Unreachable it is not known whether the events are there: call again with the same id.
+        Raises Conflict, InvalidEvent. After Unreachable it is not known whether the events are there: call again with
+        the same id.
         """
         payloads = [self._codec.encode(event) for event in events]
+        return await self._append_payloads(_text(stream, "stream"), payloads, expected, _id_text(id))
+
+    async def _append_payloads(
+        self, stream: str, payloads: Sequence[Payload], expected: int | None, id: str | None
+    ) -> Appended:
         if not payloads:
             raise ValueError("append: there are no events")
         if not stream:
@@ -177,15 +190,16 @@ class Store:
             known = None if id is None or not expected else await self._made(stream, expected, id)
             return known or await self._append(stream, payloads, expected, id or secrets.token_hex(16))
         own = id or secrets.token_hex(16)
-        while True:
-            index = await self._caught_up(stream)
-            known = None if id is None else self._known(index, stream, id)
-            if known is not None:
-                return known
-            try:
-                return await self._append(stream, payloads, index.version(stream), own)
-            except Conflict:
-                continue  # somebody else was faster: on top of that
+        async with self._turns.take(stream):
+            while True:
+                index = await self._caught_up(stream)
+                known = None if id is None else self._known(index, stream, id)
+                if known is not None:
+                    return known
+                try:
+                    return await self._append(stream, payloads, index.version(stream), own)
+                except Conflict:
+                    continue  # another writer was faster
 
     async def _append(self, stream: str, payloads: Sequence[Payload], expected: int, id: str) -> Appended:
         if self.tracer is None:
@@ -230,35 +244,60 @@ class Store:
     def _behind(self, stream: str, next_offset: int) -> Position:
         return Position((0,) * self._log.partitions).behind(self._log.partition_of(stream), next_offset)
 
-    async def handle(self, decider: Decider[C, S], stream: str, command: C, *, id: str | None = None) -> Appended:
+    async def handle(
+        self, decider: Decider[C, S], stream: str | UUID, command: C, *, id: str | UUID | None = None
+    ) -> Appended:
         """Decide a command on the stream's state, and append what it leads to; again if somebody else was faster.
 
         With `id` a command that was carried out before is not carried out again: its first outcome is given.
-        Raises what `decide` raises.
+        Raises InvalidEvent, and what `decide` or `evolve` raises; then nothing is appended.
         """
-        own = id or secrets.token_hex(16)
+        stream = _text(stream, "stream")
+        async with self._turns.take(stream):
+            return await self._handle(decider, stream, command, _id_text(id))
+
+    async def _handle(self, decider: Decider[C, S], stream: str, command: C, id: str | None) -> Appended:
+        own, partition = id or secrets.token_hex(16), self._log.partition_of(stream)
         while True:
             index = await self._caught_up(stream)
             if id is not None:
                 known = self._known(index, stream, id)
                 if known is not None:
                     return known
-            state, version = self._fold(index, decider, stream)
-            events = list(decider.decide(command, state))
+            state, version, _ = self._fold(index, decider, stream)
+            decided = sync_result(decider.decide(command, state), "a decider's decide")
+            events = [self._codec.round_trip(event) for event in decided]
             if not events:
-                return Appended(version, self._behind(stream, index.position(self._log.partition_of(stream))))
+                return Appended(version, self._behind(stream, index.position(partition)))
+            # `decide` may have changed a mutable state, so the events are tried on the one that a load would give.
+            before = self._fold(index, decider, stream)
+            if before.version != version:
+                continue  # another process shares the index, and added to it
             try:
-                return await self.append(stream, events, expected=version, id=own)
+                state = _evolve(decider, before.state, [decoded for _, decoded in events])
+            except Exception as error:
+                error.add_note(f"evolve failed on a new event of stream {stream!r}: nothing was appended")
+                raise
+            try:
+                appended = await self._append_payloads(stream, [payload for payload, _ in events], version, own)
             except Conflict:
                 continue
+            if not id:  # with a caller's id, the stored events may be those of another attempt
+                self._folded.put(decider, stream, Kept(state, appended.version, before.log_start))
+            return appended
 
     # -- reading
 
-    async def load(self, decider: Decider[Any, S], stream: str) -> tuple[S, int]:
-        """The state that the stream's events make, and its version. Raises UnknownEvent."""
-        return self._fold(await self._caught_up(stream), decider, stream)
+    async def load(self, decider: Decider[Any, S], stream: str | UUID) -> tuple[S, int]:
+        """The state that the stream's events make, and its version.
 
-    def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> tuple[S, int]:
+        Raises UnknownEvent, and StoreError if the stream's first events were deleted.
+        """
+        stream = _text(stream, "stream")
+        state, version, _ = self._fold(await self._caught_up(stream), decider, stream)
+        return state, version
+
+    def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> Kept:
         start = index.start(self._log.partition_of(stream))
         kept = self._folded.get(decider, stream, start)
         after = 0 if kept is None else kept.version
@@ -266,14 +305,19 @@ class Store:
         events = self._codec.decode_all(data)
         if events is None:
             events = [self._codec.decode(stored) for stored in index.events(stream, after + 1, version)]
-        state, evolve = decider.initial() if kept is None else kept.state, decider.evolve
-        for event in events:
-            state = evolve(state, event)
-        self._folded.put(decider, stream, Kept(state, version, start))
-        return state, version
+        if kept is None and version and (first := index.first_version(stream)) != 1:
+            raise StoreError(
+                f"stream {stream!r} cannot be loaded: its events before version {first or version + 1} were deleted "
+                f"from the topic {self.topic}. Restore the topic from a backup; `read` returns the remaining events"
+            )
+        state = sync_result(decider.initial(), "a decider's initial") if kept is None else kept.state
+        folded = Kept(_evolve(decider, state, events), version, start)
+        self._folded.put(decider, stream, folded)
+        return folded
 
-    async def read(self, stream: str, *, after: int = 0) -> AsyncIterator[Recorded]:
+    async def read(self, stream: str | UUID, *, after: int = 0) -> AsyncIterator[Recorded]:
         """The events of a stream behind version `after`, in order, up to the newest. Raises UnknownEvent."""
+        stream = _text(stream, "stream")
         index = await self._caught_up(stream)
         while events := index.events(stream, after + 1, PAGE):
             for stored in events:
@@ -300,8 +344,13 @@ class Store:
                 for recorded in batch.events:
                     yield recorded
 
-    async def batches(self, *, after: Position | None = None) -> AsyncGenerator[Batch]:
-        """As `subscribe`, with what came at once: for who works on many events together."""
+    async def batches(
+        self, *, after: Position | None = None, needed: Collection[type] | None = None
+    ) -> AsyncGenerator[Batch]:
+        """As `subscribe`, with what came at once: for who works on many events together.
+
+        With `needed`, an event that does not decode is skipped unless it could be of one of these types.
+        """
         position = self._begin(after)
         log = self._log.fork()
 
@@ -314,7 +363,7 @@ class Store:
                 done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     partition, page = asked.pop(task), task.result()
-                    batch = self._batch(partition, page, position)
+                    batch = self._batch(partition, page, position, needed)
                     moved, position = batch.position != position, batch.position
                     asked[ask(partition)] = partition
                     if moved:
@@ -325,11 +374,23 @@ class Store:
             await asyncio.gather(*asked, return_exceptions=True)
             await log.close()
 
-    def _batch(self, partition: int, page: Page, position: Position) -> Batch:
+    def _batch(self, partition: int, page: Page, position: Position, needed: Collection[type] | None = None) -> Batch:
+        if page.start_offset > position.offsets[partition]:
+            logger.warning(
+                "%s-%d: offsets %d to %d were deleted before they were read; their events are missing",
+                self.topic,
+                partition,
+                position.offsets[partition],
+                page.start_offset - 1,
+            )
         events = []
         for stored in page.events:
             position = position.behind(partition, stored.offset + 1)
-            events.append(self._recorded(stored, position))
+            try:
+                events.append(self._recorded(stored, position))
+            except UnknownEvent:
+                if needed is None or self._codec.may_be(stored, needed):
+                    raise
         return Batch(events, position.behind(partition, page.next_offset), page.traces)
 
     async def end(self) -> Position:
@@ -352,6 +413,25 @@ class Store:
     def _recorded(self, stored: Stored, position: Position) -> Recorded:
         event = self._codec.decode(stored)
         return Recorded(event, stored.stream, stored.version, stored.time_ms, stored.id, position)
+
+
+def _text(name: object, role: str) -> str:
+    if isinstance(name, UUID):
+        return str(name)
+    if not isinstance(name, str):
+        raise TypeError(f"{role} must be a str or a UUID, not {type(name).__name__}")
+    return name
+
+
+def _id_text(id: object) -> str | None:
+    return None if id is None else _text(id, "id")
+
+
+def _evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
+    evolve = decider.evolve
+    for event in events:
+        state = evolve(state, event)
+    return sync_result(state, "a decider's evolve")
 
 
 async def _wait_for_more(log: EventLog, partition: int, offset: int) -> Page:

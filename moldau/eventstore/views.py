@@ -16,7 +16,7 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
 
 try:
-    from sqlalchemy import Column, Connection, Engine, MetaData, String, Table, create_engine, select
+    from sqlalchemy import Column, Connection, Engine, MetaData, String, Table, create_engine, inspect, select
     from sqlalchemy.exc import ArgumentError, DBAPIError, IntegrityError
 except ModuleNotFoundError as missing:
     raise StoreError("views need SQLAlchemy: pip install 'moldau[eventstore]'") from missing
@@ -63,6 +63,7 @@ class View:
         self._projection = projection
         self._own = not isinstance(database, Engine)
         self._row = PROJECTIONS.c.name == projection.name
+        self._topic = ""
         self.opened = False  # once: so the address is right
         self.rebuilt = False  # or begun with
         if isinstance(database, Engine):
@@ -96,9 +97,9 @@ class View:
     def open(self, topic: str, partitions: int, *, rebuild: bool) -> Position:
         """Make what is not there; how far the view is. Raises StoreError for tables that are not this view's."""
         name, begin = self._projection.name, Position((0,) * partitions)
+        self._topic = topic
+        self._create_checkpoint_table()
         with self._transaction() as connection:
-            self.opened = True
-            _METADATA.create_all(connection)
             row = connection.execute(select(PROJECTIONS.c.topic, PROJECTIONS.c.position).where(self._row)).first()
             if row is None:
                 self._begin(connection)
@@ -106,7 +107,7 @@ class View:
                 pass
             elif row.topic != topic:
                 raise StoreError(
-                    f"the view {name} is of another topic, which had this name and was deleted: rebuild it"
+                    f"the view {name} is of another topic, or its topic was deleted and created again: rebuild it"
                 )
             else:
                 return Position.parse(row.position)
@@ -114,7 +115,9 @@ class View:
             # First the row: it keeps out who does the same. Where tables cannot change in a transaction, it tells the
             # next run that they may be half made.
             mine = PROJECTIONS.update().where(self._row)
-            connection.execute(mine.values(topic=topic, position=EMPTIED))
+            claim = mine if rebuild else mine.where(PROJECTIONS.c.position == EMPTIED)
+            if connection.execute(claim.values(topic=topic, position=EMPTIED)).rowcount != 1:
+                raise MovedOn(f"the view {name} was set up by another process just now")
             for metadata, tables in self._tables():
                 metadata.drop_all(connection, tables)
                 metadata.create_all(connection, tables)
@@ -122,18 +125,31 @@ class View:
         self.rebuilt = True
         return begin
 
+    def _create_checkpoint_table(self) -> None:
+        try:
+            with self._transaction() as connection:
+                self.opened = True
+                _METADATA.create_all(connection)
+        except DBAPIError:
+            # Another process may have created it between the check and the CREATE.
+            with self._transaction() as connection:
+                if not inspect(connection).has_table(PROJECTIONS.name):
+                    raise
+
     def _begin(self, connection: Connection) -> None:
         """The view's first run. Tables with rows are somebody else's: they are not to be dropped."""
         name = self._projection.name
-        for metadata, tables in self._tables():
-            metadata.create_all(connection, tables)
-        for table in self._projection.tables:
-            if connection.execute(select(table).limit(1)).first() is not None:
-                raise StoreError(f"the view {name} needs a table of its own: {table.name} is there, and holds rows")
+        # The row comes first: once it is ours, no other process of this view creates or fills the tables.
         try:
             connection.execute(PROJECTIONS.insert().values(name=name, topic="", position=EMPTIED))
         except IntegrityError:
             raise MovedOn(f"the view {name} was begun by another process just now") from None
+        for table in self._projection.tables:
+            exists = inspect(connection).has_table(table.name, table.schema)
+            if exists and connection.execute(select(table).limit(1)).first() is not None:
+                # Also without a rollback (autocommit), the next run must not take the table for this view's.
+                connection.execute(PROJECTIONS.delete().where(self._row))
+                raise StoreError(f"the view {name} needs a table of its own: {table.name} is there, and holds rows")
 
     def _tables(self) -> list[tuple[MetaData, list[Table]]]:
         """The view's tables by the metadata that knows in which order foreign keys want them."""
@@ -147,7 +163,9 @@ class View:
         """Apply events that follow `position`, all or none. Raises MovedOn, and what a handler raises."""
         with self._transaction() as connection:
             # First, so that the database lets nobody else do the same meanwhile.
-            mine = PROJECTIONS.update().where(self._row, PROJECTIONS.c.position == str(position))
+            mine = PROJECTIONS.update().where(
+                self._row, PROJECTIONS.c.topic == self._topic, PROJECTIONS.c.position == str(position)
+            )
             if connection.execute(mine.values(position=str(behind))).rowcount != 1:
                 raise MovedOn(f"another process runs the view {self._projection.name}")
             self._projection.apply(connection, events)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from moldau.eventstore.following import Follower
 from moldau.eventstore.index import StreamIndex
 from moldau.eventstore.log import Page, Payload
@@ -38,6 +40,32 @@ def test_a_fetch_that_began_before_is_not_enough() -> None:
         await asyncio.gather(first, *later)
         assert index.version("a") == 1
         assert log.fetches == 2
+        index.close()
+
+    asyncio.run(case())
+
+
+@pytest.mark.parametrize("cancelled", [True, False])
+def test_a_catch_up_that_does_not_complete_is_no_success_for_others(cancelled: bool) -> None:
+    class FailingLog(SlowLog):
+        async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
+            page = await super().fetch(partition, offset)
+            if not cancelled:
+                raise OSError("down")
+            return page
+
+    async def case() -> None:
+        log, index = FailingLog(), StreamIndex("", "x")
+        follower = Follower(log, index)
+        await log.append("a", [Payload("t", b"")], 0, "")
+        *others, last = [asyncio.create_task(follower.catch_up(0)) for _ in range(3)]
+        for number, task in enumerate(others if cancelled else [], 1):
+            while log.fetches < number:
+                await asyncio.sleep(0)
+            task.cancel()
+        log.may_answer.set()
+        await asyncio.gather(*others, last, return_exceptions=True)
+        assert index.version("a") == 1 if cancelled else isinstance(last.exception(), OSError)
         index.close()
 
     asyncio.run(case())

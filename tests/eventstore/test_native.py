@@ -13,7 +13,7 @@ from moldau.client.wire_admin import delete_records
 from moldau.eventstore import Conflict, Store, StoreError, following
 from moldau.eventstore.log import Payload
 from moldau.eventstore.native import TopicLog
-from tests.support.accounts import ACCOUNTS, EVENTS, Account, Deposited, Opened
+from tests.support.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
 from tests.support.admin import make_topic
 from tests.support.inprocess import InProcess
 from tests.support.stores import connection_to
@@ -150,6 +150,10 @@ def test_what_is_left_of_shortened_streams_is_read(broker: InProcess) -> None:
             await store.append("b", [Opened("Bob"), Deposited(1), Deposited(1)])
             await asyncio.to_thread(delete_records, connection, {("shortened", 0): 3})
             assert await deposits(store) == [2, 3]
+            with pytest.raises(StoreError, match="events before version 2 were deleted"):
+                await store.load(ACCOUNTS, "b")
+            with pytest.raises(StoreError, match="events before version 2 were deleted"):
+                await store.handle(ACCOUNTS, "b", Deposit(1))
             async with Store("shortened", EVENTS, log=TopicLog(connection, "shortened")) as other:
                 assert await deposits(other) == [2, 3]
                 assert (await other.append("b", [Deposited(1)])).version == 4
@@ -165,5 +169,19 @@ def test_a_log_that_ends_too_soon_says_what_to_do(broker: InProcess) -> None:
         with pytest.raises(StoreError, match="short-0 ends before offset 7"):
             await log.fetch(0, 7)
         await log.close()
+
+    asyncio.run(case())
+
+
+@pytest.mark.parametrize(("retention", "warnings"), [("-1", 0), ("1000000", 1)])
+def test_a_retention_is_warned_of(
+    broker: InProcess, caplog: pytest.LogCaptureFixture, retention: str, warnings: int
+) -> None:
+    address, topic = f"127.0.0.1:{broker.port}", f"kept{retention}"
+    make_topic(address, topic, 1, {"moldau.append.condition": "key-version", "retention.ms": retention})
+
+    async def case() -> None:
+        async with Store(topic, EVENTS, bootstrap_servers=address):
+            assert caplog.text.count("old events will be deleted") == warnings
 
     asyncio.run(case())

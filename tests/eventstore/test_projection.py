@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
-from sqlalchemy import Connection, create_engine, select
+from sqlalchemy import Connection, create_engine, event, select
 
 from moldau.client.errors import Unreachable
 from moldau.eventstore import MemoryLog, Position, Progress, Projection, Recorded, Store, projection
+from moldau.eventstore.errors import UnknownEvent
+from moldau.eventstore.log import Payload
 from moldau.eventstore.views import DatabaseAway, View
 from tests.support.account_views import BALANCES, balances
 from tests.support.accounts import EVENTS, Deposited, Opened
@@ -201,5 +205,50 @@ def test_a_view_is_rebuilt_also_if_the_database_goes_away_first(
         monkeypatch.setattr(View, "open", breaks)
         await BALANCES.run(store, url, once=True, rebuild=True)
         assert rows(url) == {"a": 5, "b": 5, "c": 5}
+
+    run(case)
+
+
+def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -> None:
+    url = f"sqlite:///{tmp_path}/view.db"
+
+    async def case(store: Store) -> None:
+        await store._log.append("a", [Payload("new", b'{"type":"new"}'), Payload("", b'{"type":"new"}')], 6, "")
+        await store.append("a", [Deposited(1)])
+        await BALANCES.run(store, url, once=True)
+        assert rows(url)["a"] == 6
+        await store._log.append("a", [Payload("deposited", b'{"type":"deposited"}')], 9, "")
+        with pytest.raises(UnknownEvent):
+            await BALANCES.run(store, url, once=True)
+
+    run(case)
+
+
+@pytest.mark.parametrize("rebuild", [False, True])
+def test_a_second_process_may_run_before_any_statement(tmp_path: Path, rebuild: bool) -> None:
+    async def case(store: Store) -> None:
+        events = [each async for each in store.read_all()]
+
+        def overtake(url: str) -> None:
+            other = View(BALANCES, f"{url}?timeout=0")
+            with suppress(DatabaseAway):  # the first one holds the lock
+                at = other.open(store.identity, 1, rebuild=rebuild)
+                other.advance(at, events[-1].position, events[at.offsets[0] :])
+            other.close()
+
+        for moment in count():
+            url, statements = f"sqlite:///{tmp_path}/{moment}.db", count()
+            engine = create_engine(url)
+
+            def before(*_: Any, url: str = url, statements: Any = statements, moment: int = moment) -> None:
+                if next(statements) == moment:
+                    overtake(url)
+
+            event.listen(engine, "before_cursor_execute", before)
+            await BALANCES.run(store, engine, once=True)
+            engine.dispose()
+            assert rows(url) == {"a": 5, "b": 5, "c": 5}
+            if next(statements) <= moment:
+                return
 
     run(case)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import uuid
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +16,17 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from moldau.eventstore import Conflict, Decider, MemoryLog, Position, Recorded, Store, UnknownEvent
+from moldau.eventstore import (
+    Conflict,
+    Decider,
+    InvalidEvent,
+    MemoryLog,
+    Position,
+    Recorded,
+    Store,
+    StoreError,
+    UnknownEvent,
+)
 from moldau.eventstore.log import EventLog, Payload
 from moldau.eventstore.native import TopicLog
 from moldau.worker.tracing import Tracer
@@ -308,3 +320,75 @@ def test_appends_and_views_are_one_trace(run: Callable[..., None], tmp_path: Pat
     assert projected.name == "project balances"
     ids = {projected.parent.span_id} if projected.parent else {link.context.span_id for link in projected.links}
     assert appended.context.span_id in ids
+
+
+def test_events_that_could_not_be_loaded_are_not_stored() -> None:
+    class Measured(msgspec.Struct, tag="measured"):
+        value: float | None
+
+    def take(name: str, names: set[str]) -> list[Opened]:
+        names.discard(name)  # the check must not see this change
+        return [Opened(name)]
+
+    def remove(names: set[str], event: Opened) -> set[str]:
+        names.remove(event.owner)
+        return names
+
+    async def case() -> None:
+        async with Store("t", [*EVENTS, Measured], log=MemoryLog()) as store:
+            for event in (Deposited(1.5), Opened(None), Measured(float("nan"))):  # type: ignore[arg-type]
+                with pytest.raises(InvalidEvent):
+                    await store.append("a", [Measured(None), event])
+            decider = Decider(lambda: {"Ann"}, take, remove)
+            await store.handle(decider, "a", "Ann")
+            with pytest.raises(KeyError):
+                await store.handle(decider, "a", "Ann")
+            assert await store.load(decider, "a") == (set(), 1)
+
+    asyncio.run(case())
+
+
+def test_a_uuid_names_a_stream_or_an_append() -> None:
+    async def case() -> None:
+        name = uuid.uuid4()
+        async with store_on(MemoryLog()) as store:
+            await store.append(name, [Opened("Ann")], id=name)
+            await store.handle(ACCOUNTS, name, Deposit(2))
+            assert await store.load(ACCOUNTS, str(name)) == (Account("Ann", 2), 2)
+            with pytest.raises(TypeError, match="a str or a UUID, not int"):
+                await store.load(ACCOUNTS, 7)  # type: ignore[arg-type]
+
+    asyncio.run(case())
+
+
+def test_an_index_that_another_topic_took_over_is_not_used(tmp_path: Path) -> None:
+    async def case() -> None:
+        async with (
+            store_on(MemoryLog(), index=tmp_path / "i") as one,
+            store_on(MemoryLog(), index=tmp_path / "i") as two,
+        ):
+            await two.append("a", [Opened("Ben")])
+            await two.load(ACCOUNTS, "a")
+            with pytest.raises(StoreError, match="belongs to another topic"):
+                await one.load(ACCOUNTS, "a")
+
+    asyncio.run(case())
+
+
+def test_an_index_and_a_view_of_e7dcdba1_are_continued(tmp_path: Path) -> None:
+    for name in ("index", "view"):
+        with closing(sqlite3.connect(tmp_path / name)) as database:
+            database.executescript(Path(__file__).with_name(f"e7dcdba1_{name}.sql").read_text())
+
+    async def case() -> None:
+        log = MemoryLog()
+        log.identity = "ab" * 16
+        await log.append("a", [Payload("deposited", b"read before")] * 2, 0, "")
+        async with store_on(log, index=tmp_path / "index") as store:
+            await store.handle(ACCOUNTS, "a", Deposit(1))
+            assert await store.load(ACCOUNTS, "a") == (Account("Ann", 6), 3)
+            await BALANCES.run(store, f"sqlite:///{tmp_path}/view", once=True)
+
+    asyncio.run(case())
+    with closing(sqlite3.connect(tmp_path / "view")) as database:
+        assert database.execute("SELECT * FROM balances").fetchall() == [("a", 6)]

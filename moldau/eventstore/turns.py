@@ -1,0 +1,39 @@
+"""Queues a store's writers of one stream. Run together, n commands would conflict and be decided n * n / 2 times."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from weakref import WeakValueDictionary
+
+from moldau.client.errors import Unreachable
+
+
+class _Queue:
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self.outage: Unreachable | None = None
+
+
+class Turns:
+    """One queue for each stream that is being written."""
+
+    def __init__(self) -> None:
+        self._queues: WeakValueDictionary[str, _Queue] = WeakValueDictionary()
+
+    @asynccontextmanager
+    async def take(self, stream: str) -> AsyncIterator[None]:
+        """Wait for the earlier writers. Raises Unreachable if one of them does, so that time-outs do not add up."""
+        queue = self._queues.get(stream)
+        if queue is None:
+            queue = self._queues[stream] = _Queue()
+        earlier = queue.outage
+        async with queue.lock:
+            if queue.outage is not earlier:
+                raise Unreachable(str(queue.outage))
+            try:
+                yield
+            except Unreachable as error:
+                queue.outage = error
+                raise
