@@ -22,7 +22,7 @@ def test_an_async_function_is_rejected_when_it_is_given(function: Any) -> None:
     with pytest.raises(TypeError, match="handler"):
         Projection("view", []).on(Opened)(function)
     with pytest.raises(TypeError, match="decide"):
-        Decider(int, function, ACCOUNTS.evolve)  # type: ignore[arg-type]
+        Decider(int, function, ACCOUNTS.evolve)
     with pytest.raises(TypeError, match="upcaster"):
         Store("t", EVENTS, upcast={"old": function}, log=MemoryLog())
 
