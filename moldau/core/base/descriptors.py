@@ -1,8 +1,9 @@
 """Who may have how many of the process's descriptors, so that no one takes the last one from the others.
 
 Each use stops below a number of its own; the system gives the lowest free number, so the number of a descriptor says
-how many there are. From the bottom up: everything; new connections are refused; new segments are refused; what is left
-is for connections that were accepted and not refused yet, and for work that must not fail, such as checkpoints.
+how many there are. From the bottom up: everything; new connections are refused; new segments are refused, and a
+reserve is open to connections only; what is left is for connections that were accepted and not refused yet, and for
+work that must not fail, such as checkpoints.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import sys
 FILES_WANTED = 1 << 20
 ACCEPTED_AT_ONCE_MAX = 512
 FOR_SEGMENTS_MAX = 512  # connections leave so many to segments that roll
+FOR_CONNECTIONS_MAX = 4096  # segments leave so many to connections
 ALWAYS_FREE_MAX = 32
 
 
@@ -37,9 +39,25 @@ def accepted_at_once(limit: int) -> int:
 
 def segments_below(limit: int) -> int:
     """The first number that a segment may not have."""
-    return limit - accepted_at_once(limit) - min(ALWAYS_FREE_MAX, limit // 8)
+    return limit - accepted_at_once(limit) - min(ALWAYS_FREE_MAX, limit // 8) - reserved_for_connections(limit)
 
 
 def connections_below(limit: int) -> int:
-    """The first number that a connection may not have."""
+    """The first number that a connection may not have, except from the reserve."""
     return segments_below(limit) - min(FOR_SEGMENTS_MAX, limit // 8)
+
+
+def reserved_for_connections(limit: int) -> int:
+    """How many connections are possible however many segments are open."""
+    return min(FOR_CONNECTIONS_MAX, limit // 16)
+
+
+def admits_connection(limit: int, descriptor: int, connections: int) -> bool:
+    """Whether a new connection may keep its descriptor, while `connections` others are open."""
+    if descriptor < connections_below(limit):
+        return True
+    reserved = reserved_for_connections(limit)
+    if descriptor < segments_below(limit):
+        # These are kept for segments that roll, but the system offers no higher number while one of them is free.
+        return connections < reserved
+    return descriptor < segments_below(limit) + reserved

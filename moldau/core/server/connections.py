@@ -70,7 +70,7 @@ class Connections:
     __slots__ = (
         "_by_host",
         "_client_quotas",
-        "_descriptors_below",
+        "_descriptor_limit",
         "_listeners",
         "_refusal_log_due_ms",
         "_relieving",
@@ -106,7 +106,7 @@ class Connections:
         self._client_quotas = quotas
         self._sessions: set[Member] = set()
         self._by_host: dict[str, int] = {}
-        self._descriptors_below = descriptors.connections_below(descriptors.soft_limit())
+        self._descriptor_limit = descriptors.soft_limit()
         self._servers: list[asyncio.Server] = []
         self._listeners: list[str] = []
         self._refusal_log_due_ms = self.now_ms
@@ -166,7 +166,7 @@ class Connections:
             self.refused += 1
             self._log_refused(host, "its connection_creation_rate is reached")
             return False
-        scarce = descriptor >= self._descriptors_below
+        scarce = not descriptors.admits_connection(self._descriptor_limit, descriptor, len(self._sessions))
         if scarce or len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
             self.refused += 1
             self._log_refused(host, "few descriptors are left (see ulimit -n)" if scarce else "the limit is reached")

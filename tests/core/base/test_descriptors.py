@@ -38,3 +38,13 @@ def test_as_many_files_as_the_system_lets_us(monkeypatch: pytest.MonkeyPatch) ->
     limits["now"] = (resource.RLIM_INFINITY, resource.RLIM_INFINITY)
     descriptors.allow_many_files()
     assert asked == [(4096, 4096), (descriptors.FILES_WANTED, resource.RLIM_INFINITY)]
+
+
+@pytest.mark.parametrize("limit", [256, 1024, 1 << 20])
+def test_segments_cannot_take_the_reserve_of_connections(limit: int) -> None:
+    reserved, segments = descriptors.reserved_for_connections(limit), descriptors.segments_below(limit)
+    for first in (descriptors.connections_below(limit), segments - 1, segments):
+        assert all(descriptors.admits_connection(limit, first + count, count) for count in range(reserved))
+    assert not descriptors.admits_connection(limit, segments - 1, reserved)
+    assert not descriptors.admits_connection(limit, segments + reserved, 0)
+    assert segments + reserved + descriptors.accepted_at_once(limit) < limit

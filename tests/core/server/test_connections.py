@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.clock import ManualClock
-from moldau.core.base.descriptors import connections_below
+from moldau.core.base.descriptors import connections_below, reserved_for_connections
 from moldau.core.base.errors import StorageError
 from moldau.core.base.workers import InlineWorker
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -199,9 +199,11 @@ def test_the_last_descriptors_are_not_for_connections(monkeypatch: pytest.Monkey
     monkeypatch.setattr("moldau.core.base.descriptors.soft_limit", lambda: 256)
     connections, _ = connections_of()
     last = connections_below(256) - 1
+    reserved = reserved_for_connections(256)
+    assert all(connections.admit(cast(Any, Member()), last + 1) for _ in range(reserved))
     assert connections.admit(cast(Any, Member()), last)
     assert not connections.admit(cast(Any, Member()), last + 1)
-    assert (connections.count, connections.refused) == (1, 1)
+    assert (connections.count, connections.refused) == (reserved + 1, 1)
 
 
 def test_the_overdue_are_ended() -> None:
