@@ -5,15 +5,18 @@ Passwords and tokens go only to where nobody else can read them: over TLS, or to
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
+from moldau.client.cluster_state import ClusterState, may
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.console.cache import Timed
 from moldau.console.page import Context, PageError
+from moldau.console.watching import seen
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryClient, RegistryRefused
+from moldau.security.acl import Operation
 
 TIMEOUT_S = 5.0
 NOT_LOGGED_IN = 401
@@ -72,6 +75,25 @@ def connectors_seen(context: Context) -> Timed[list[ConnectorStatus]]:
     if not context.site.options.connect:
         return Timed([], 0.0)
     try:
-        return context.login.snapshot("connectors", lambda _: connect(context).connectors())
+        found, age_s, problem = context.login.snapshot("connectors", lambda _: connect(context).connectors())
+        state = seen(context.login).value.state
+        return Timed(visible_connectors(found, state), age_s, problem)
     except MoldauError as error:
         return Timed([], 0.0, str(error))
+
+
+def visible_connectors(connectors: Iterable[ConnectorStatus], state: ClusterState) -> list[ConnectorStatus]:
+    """Those that the user may know of. The workers do not know who asks, so the user's view of the cluster decides.
+
+    A connector that lists no topics (it has a pattern or a prefix) is visible only with a right on the cluster.
+    """
+    if any(may(state.operations, each) for each in (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER)):
+        return list(connectors)
+    visible = {topic.name for topic in state.topics}
+    return [each for each in connectors if (topics := connector_topics(each.config)) and visible.issuperset(topics)]
+
+
+def connector_topics(config: Mapping[str, str]) -> list[str]:
+    """The topics that a connector's configuration lists by name."""
+    named = ",".join(config.get(key, "") for key in ("topics", "topic", "kafka.topic"))
+    return [each.strip() for each in named.split(",") if each.strip()]

@@ -8,9 +8,12 @@ from typing import Any
 
 import pytest
 
+from moldau.client.cluster_state import ClusterState, TopicState
+from moldau.client.connect_rest import ConnectorStatus
 from moldau.console.page import PageError
-from moldau.console.services import credentials, registry, registry_client
+from moldau.console.services import credentials, registry, registry_client, visible_connectors
 from moldau.registry.client import RegistryRefused, RegistryUnreachable
+from moldau.security.acl import Operation
 from moldau.worker.certificate import Certificate
 from moldau.worker.http import HttpListener, Reply, route
 from tests.support.certificates import Site
@@ -70,3 +73,17 @@ def test_a_registry_that_is_not_told_who_asks() -> None:
 def test_pages_say_how_to_get_what_is_not_there(web: Web, path: str, step: str) -> None:
     page = web.get(path)
     assert (page.status, step in page.text) == (200, True)
+
+
+def test_a_team_sees_only_the_connectors_of_its_topics() -> None:
+    configs = {
+        "own": {"topic": "a"},
+        "mixed": {"topics": "a, b"},
+        "other": {"topic": "b"},
+        "any": {"topics.regex": "."},
+    }
+    every = [ConnectorStatus(name, "sink", "RUNNING", "", (), config) for name, config in configs.items()]
+    topics = (TopicState("a", "", False, ()),)
+    team, admin = (ClusterState("", 0, (), topics, operations=bits) for bits in (0, 1 << Operation.DESCRIBE))
+    assert [each.name for each in visible_connectors(every, team)] == ["own"]
+    assert visible_connectors(every, admin) == every

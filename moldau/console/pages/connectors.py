@@ -16,7 +16,7 @@ from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRe
 from moldau.client.errors import NotFound
 from moldau.console.connector_form import config_of, fields, shown
 from moldau.console.page import Context, Page, PageError, get, post
-from moldau.console.services import connect, connectors_seen
+from moldau.console.services import connect, connector_topics, connectors_seen, visible_connectors
 from moldau.console.sink_lag import sink_lag
 from moldau.console.tables import arranged
 from moldau.console.watching import seen
@@ -82,12 +82,14 @@ def show_one(context: Context) -> Response:
         if error.status == 404:
             raise NotFound(f"Connector {name} is not there.") from None
         raise
+    if not visible_connectors([found], seen(context.login).value.state):
+        raise NotFound(f"Connector {name} is not there.")
     try:
         offsets = client.offsets(name)
     except ConnectRefused:
         offsets = []  # an older worker, or one that is just starting
     may_see = _may(context, Operation.DESCRIBE_CONFIGS)
-    if not may_see or context.site.options.masking.touches(_topics(found.config)):
+    if not may_see or context.site.options.masking.touches(connector_topics(found.config)):
         found = _without_texts(found)
     return context.page(
         "connector.html",
@@ -98,11 +100,6 @@ def show_one(context: Context) -> Response:
         lag=sink_lag(context, found) if found.kind == "sink" else None,
         may_alter=_may(context, Operation.ALTER),
     )
-
-
-def _topics(config: Mapping[str, str]) -> list[str]:
-    named = ",".join(config.get(key, "") for key in ("topics", "topic", "kafka.topic"))
-    return [each.strip() for each in named.split(",") if each.strip()]
 
 
 def _without_texts(found: ConnectorStatus) -> ConnectorStatus:
