@@ -194,7 +194,9 @@ class _LoggedIn:
 
     def require_cluster(self, operation: Operation) -> None:
         if not self._may(operation, self.rights.cluster or 0):
-            raise Refusal(40301, f"You may not {OPERATION_NAMES[operation]} the cluster, which settings for all need")
+            raise Refusal(
+                40301, f"You may not {OPERATION_NAMES[operation]} the cluster, which imports and global settings need"
+            )
 
     def _ask(self, topics: Collection[str]) -> None:
         rights = self.rights

@@ -6,6 +6,7 @@ import base64
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,8 @@ from tests.support.inprocess import InProcess
 from tests.support.issuer import AUDIENCE, ISSUER, claims, key_set, token
 from tests.support.logins import SETTINGS, USERS
 from tests.support.ports import refusing_port
+from tests.support.registries import MemoryTopic
+from tests.support.registry_api import Api
 
 RULES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -191,3 +194,31 @@ def test_tokens(tmp_path: Path) -> None:
             with pytest.raises(Refusal) as refused:
                 access.caller(wrong)
             assert refused.value.code == 401
+
+
+def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> None:
+    create_acls(guarded, acl_text.entries(["allow", "User:bob", "all", "on", "topic", "prefixed", "red."]))
+    api = Api(MemoryTopic(), access=BrokerAccess(guarded))
+    ask = partial(api.ask, Authorization=basic("bob", "b"))
+    admin = partial(api.ask, Authorization=basic("alice", "secret"))
+    try:
+        for subject in ("blue.x", ":.blue:blue.x", ":.red:red.x"):
+            assert admin("POST", f"/subjects/{subject}/versions", {"schema": '"int"'})[0] == 200
+        assert admin("PUT", "/config/blue.alias", {"alias": ":.red:red.x"})[0] == 200
+        assert ask("PUT", "/mode/red.y", {"mode": "IMPORT"}) == (403, 40301)
+        assert admin("PUT", "/mode/red.y", {"mode": "IMPORT"})[0] == 200
+        assert ask("POST", "/subjects/red.y/versions", {"schema": '"long"', "id": 99}) == (403, 40301)
+        body = {"schema": '"long"', "references": [{"name": "x", "subject": "blue.x", "version": 1}]}
+        for path in ("/subjects/red.z/versions", "/subjects/red.z", "/compatibility/subjects/red.z/versions"):
+            assert ask("POST", path, body) == (403, 40301)
+        assert ask("GET", "/contexts") == (200, [".", ".red"])
+        assert admin("GET", "/contexts") == (200, [".", ".blue", ".red"])
+        assert "blue" not in str(ask("GET", "/schemas?aliases=true&subjectPrefix=:*:"))
+        with (
+            RegistryClient(f"http://{api.listener.address}", user="bob", password="b") as client,
+            pytest.raises(RegistryRefused, match="You may not read schema 1") as denied,
+        ):
+            client.schema(1)
+        assert "blue" not in str(denied.value)
+    finally:
+        api.close()

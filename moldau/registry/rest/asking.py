@@ -14,9 +14,11 @@ from moldau.registry.errors import Refusal
 from moldau.registry.state import State
 from moldau.registry.subjects import DEFAULT, Subject
 from moldau.registry.topic import View
+from moldau.security.acl import Operation
 from moldau.worker.http import Refused, Request
 
 UNKNOWN_FIELDS = "Confluent-Accept-Unknown-Properties"  # a client that sends it takes fields that came later
+_SUBJECT_RIGHTS = (Operation.READ, Operation.WRITE, Operation.ALTER)
 
 
 class Asked(NamedTuple):
@@ -34,7 +36,20 @@ class Asked(NamedTuple):
     @property
     def subject(self) -> str:
         """The one that is meant: the path may have an alias."""
-        return self.state.meant(self.qualified(self.request.path["subject"]))
+        name = self.qualified(self.request.path["subject"])
+        target = self.state.meant(name)
+        if target != name and not any(self.caller.allowed(each, [target]) for each in _SUBJECT_RIGHTS):
+            # The usual denial would name the alias's target.
+            raise Refusal(40301, f"You may not use subject '{name}'")
+        return target
+
+    def require_references(self, subject: str, references: Sequence[Reference]) -> None:
+        """A reference reveals a schema and blocks its deletion, so it needs READ. Raises Refusal."""
+        names = [subjects.within(each.subject, subject) for each in references]
+        allowed = self.caller.allowed(Operation.READ, names)
+        for name in names:
+            if name not in allowed:
+                self.caller.require(Operation.READ, name)
 
     @property
     def subjects(self) -> Iterator[str]:

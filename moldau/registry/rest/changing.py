@@ -47,6 +47,7 @@ class Changes:
     def register(self, asked: Asked) -> Any:
         subject, given = asked.subject, schema_in(asked)
         asked.caller.require(Operation.WRITE, subject)
+        asked.require_references(subject, given.references)
 
         def show(version: Version) -> Any:
             if not asked.takes_unknown_fields:
@@ -62,6 +63,9 @@ class Changes:
             known = None  # the leader may know more
         if known is not None and not known.records:
             return show(known.answer)
+        if given.id is not None:
+            # All subjects of a context share its ids: one large id would use them up for everybody.
+            asked.caller.require_cluster(Operation.ALTER)
         return self._write(asked, lambda view: deciding.register(*view, subject, given), show)
 
     def delete_subject(self, asked: Asked) -> Any:
@@ -96,6 +100,8 @@ class Changes:
     def set_mode(self, asked: Asked) -> Any:
         scope, mode, force = asked.scope, fields_of(asked.request).get("mode", ""), asked.flag("force")
         settings.require_altering(asked, scope)
+        if str(mode).upper() == "IMPORT":
+            asked.caller.require_cluster(Operation.ALTER)
         return self._write(asked, lambda view: configuring.set_mode(view.state, scope, mode, force=force))
 
     def delete_mode(self, asked: Asked) -> Any:

@@ -19,6 +19,7 @@ def against_all(asked: Asked) -> Any:
 
 def against_one(asked: Asked) -> Any:
     subject, text = asked.subject, asked.request.path["version"]
+    asked.caller.require(Operation.READ, subject)  # first, or the error would tell which versions exist
     if text.lower() in ("latest", "-1"):
         return _checked(asked, asked.state.versions(subject)[-1:])
     number = versions.number_of(asked.state, subject, text)
@@ -31,6 +32,7 @@ def against_one(asked: Asked) -> Any:
 def _checked(asked: Asked, others: Sequence[Version]) -> Any:
     subject, given, verbose = asked.subject, schema_in(asked), asked.flag("verbose")
     asked.caller.require(Operation.READ, subject)
+    asked.require_references(subject, given.references)
     try:
         wanted = deciding.canonical(*asked.view, subject, given)
         reasons = comparing.incompatibilities(*asked.view, subject, wanted.schema, others, given.metadata)

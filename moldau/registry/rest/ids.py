@@ -66,10 +66,7 @@ def _with_id(asked: Asked) -> list[Version]:
         found = same or found
     if not found:
         raise errors.schema_not_found(text)
-    allowed = asked.caller.allowed(Operation.READ, {each.subject for each in found})
-    if not allowed:
-        asked.caller.require(Operation.READ, found[0].subject)
-    return [each for each in found if each.subject in allowed]
+    return _readable(asked, found, text)
 
 
 def schema_by_guid(asked: Asked) -> Any:
@@ -91,7 +88,12 @@ def _with_guid(asked: Asked) -> list[Version]:
     found = asked.state.with_guid(digest)
     if not found:
         raise errors.schema_not_found(text)
+    return _readable(asked, found, text)
+
+
+def _readable(asked: Asked, found: list[Version], schema_id: str) -> list[Version]:
+    """Raises Refusal if the caller may read none. It names no subject, because anybody can guess ids."""
     allowed = asked.caller.allowed(Operation.READ, {each.subject for each in found})
     if not allowed:
-        asked.caller.require(Operation.READ, found[0].subject)
+        raise Refusal(40301, f"You may not read schema {schema_id}: that needs READ on the topic of its subject")
     return [each for each in found if each.subject in allowed]

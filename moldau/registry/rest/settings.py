@@ -33,7 +33,17 @@ def mode(asked: Asked) -> Any:
 
 def contexts(asked: Asked) -> Any:
     prefix = asked.text("contextPrefix") or ""
-    return asked.page([name for name in asked.state.contexts() if name.startswith(prefix)])
+    return asked.page([name for name in _visible_contexts(asked) if name.startswith(prefix)])
+
+
+def _visible_contexts(asked: Asked) -> list[str]:
+    """All for an administrator; for others the default context and those with a subject that they may read."""
+    try:
+        asked.caller.require_cluster(Operation.ALTER)
+    except errors.Refusal:
+        readable = asked.caller.allowed(Operation.READ, asked.state.subjects(deleted=True))
+        return sorted({subjects.DEFAULT, *map(subjects.context_of, readable)})
+    return asked.state.contexts()
 
 
 def _require_reading(asked: Asked, scope: str | None) -> None:

@@ -25,6 +25,8 @@ def text_of(version: Version, asked: Asked) -> str:
     form = asked.request.query.get("format", "")
     if not form:
         return version.text
+    if form.lower() == "resolved":  # this form contains the referenced schemas
+        asked.require_references(version.subject, version.references)
     try:
         return asked.view.parser.of(version).formatted(form)
     except SchemaError as error:

@@ -39,6 +39,7 @@ def schemas(asked: Asked) -> Any:
     deleted, only_latest, rule_type = asked.flag("deleted"), asked.flag("latestOnly"), asked.text("ruleType")
     prefix = _prefix(asked, "")
     aliases = asked.state.aliases() if asked.flag("aliases") else {}
+    aliases = {name: visible for name, others in aliases.items() if (visible := _readable(asked, others))}
     meant = [name for name, others in aliases.items() if any(matches(each, prefix) for each in others)]
     names = sorted({*asked.state.subjects(prefix, deleted=deleted), *meant})
     found: list[Version] = []
@@ -117,6 +118,7 @@ def find(asked: Asked) -> Any:
     asked.caller.require(Operation.READ, asked.subject)
     deleted = asked.flag("deleted")
     wanted, is_there = schema_in(asked), False
+    asked.require_references(asked.subject, wanted.references)
     for subject in asked.subjects:
         if asked.state.versions(subject, deleted=deleted):
             is_there = True
