@@ -24,6 +24,7 @@ from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.dead_letters import DeadLetters, Stage
 from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
+from moldau.connect.rights import require_sink_rights
 from moldau.connect.tasks import State, Task, TaskFailed
 from moldau.worker.tracing import HEADER, Tracer
 
@@ -113,6 +114,7 @@ class SinkTask:
         sink.counts = self._task.counts
         self._sink = sink
         try:
+            require_sink_rights(self._connection, self._config, group_of(self._config.name), self._settings.topics)
             sink.start()
             self._consumer = self._connection.consumer(
                 {

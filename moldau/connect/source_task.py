@@ -29,6 +29,7 @@ from moldau.connect.connector import SourceConnector
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.positions import StoredPositions, make_topic
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
+from moldau.connect.rights import require_source_rights
 from moldau.connect.tasks import State, TakenOver, Task, TaskFailed
 from moldau.worker.tracing import HEADER, Tracer
 
@@ -103,6 +104,8 @@ class SourceTask:
     def _open(self) -> None:
         topic = self._worker.offsets_topic
         replicas = self._worker.offsets_replicas
+        own_id = transactional_id(self._worker, self._config.name) if self._transactional else None
+        require_source_rights(self._connection, self._config, topic, own_id)
         make_topic(Cluster(self._connection), topic, self._worker.offsets_partitions, replicas)
         # The user's settings for this producer are stronger than those of the connection.
         settings = {**self._connection.settings, **self._config.client}

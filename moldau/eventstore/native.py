@@ -18,6 +18,7 @@ from moldau.client.async_topic import AsyncTopic
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.event_batches import encode_events, read_events
+from moldau.client.rights import Right, explanation, missing_rights
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
@@ -61,6 +62,10 @@ class TopicLog:
 
     async def open(self) -> None:
         topic = self._topic
+        operations = "read,describe-configs,create" if self.partitions else "read,describe-configs"
+        rights = [Right(operations, "topic", topic.name, optional="write")]
+        if missing := await asyncio.to_thread(missing_rights, self._connection, rights):
+            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, explanation(self._connection, missing))
         try:
             await topic.open()
         except NotFound:

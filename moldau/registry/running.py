@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
+from moldau.client import denials
 from moldau.client.config import Connection
+from moldau.client.rights import Right, require_rights
 from moldau.client.wire import Brokers
 from moldau.core.base.errors import ConfigError
 from moldau.registry.access import BrokerAccess, Open
@@ -45,6 +47,12 @@ class Registry:
 
     def __init__(self, connection: Connection, settings: Settings) -> None:
         self.asks_for_login = connection.settings.get("security.protocol", "").lower().startswith("sasl")
+        rights = [
+            Right("read,write,describe-configs,create", denials.TOPIC, settings.topic),
+            Right("read", denials.GROUP, settings.group),
+            Right("write", denials.TRANSACTIONAL_ID, f"{settings.group}-{settings.topic}"),
+        ]
+        require_rights(connection, rights)
         make_topic(connection, settings.topic)
         with Brokers(connection) as brokers:
             cluster_id = brokers.metadata().cluster_id or ""

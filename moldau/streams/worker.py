@@ -30,6 +30,7 @@ from moldau.client.config import Connection
 from moldau.client.denials import GROUP, TRANSACTIONAL_ID, denial, naming
 from moldau.client.errors import Unreachable
 from moldau.client.fetching import EARLIEST, LATEST, BulkReader, OffsetOutOfRange, Part
+from moldau.client.rights import Right, require_rights
 from moldau.client.time_limit import call_within
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import RecordBatch
@@ -43,6 +44,7 @@ from moldau.streams.snapshots import Extent, Snapshots
 from moldau.streams.stored import Log
 from moldau.streams.tables import Headers, Written
 from moldau.streams.topics import prepare, tombstones_kept_ms
+from moldau.streams.topology import Sink, steps
 from moldau.worker.backoff import Backoff
 from moldau.worker.stopping import Stopping
 from moldau.worker.tracing import HEADER, Span, Tracer, tracer_of
@@ -97,8 +99,24 @@ class Worker:
         committed = {} if session is None else session.committed
         return {} if engine is None else {place: committed[place] for place in engine.moving() if place in committed}
 
+    def _rights(self) -> list[Right]:
+        plan, prefix = self._plan, f"{self._plan.app}-"
+        roots = [root for each in plan.sources.values() for root in each]
+        outputs = [step.what.topic for _, step in steps(roots) if isinstance(step.what, Sink)]
+        return [
+            Right("read", GROUP, plan.app),
+            Right("write", TRANSACTIONAL_ID, self._transactional_id, prefix),
+            *(Right("read", "topic", topic) for topic in [*plan.sources, *plan.table_sources]),
+            *(Right("write", "topic", topic) for topic in outputs),
+            *(
+                Right("read,write,create", "topic", each.changelog, prefix, "delete,describe-configs")
+                for each in plan.tables.values()
+            ),
+        ]
+
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also what goes on."""
+        require_rights(self.connection, self._rights())
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S, random.random)
         while not self._stopping.asked:
             try:

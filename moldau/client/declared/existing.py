@@ -70,7 +70,7 @@ def existing(
 
 def is_internal(topic: Topic) -> bool:
     """Whether nobody declares it: the cluster's own, and that of earlier runs."""
-    return topic.internal or topic.name.startswith("__") or topic.name == NAME
+    return topic.internal or topic.name.startswith("__") or topic.name == NAME or topic.name.startswith(f"{NAME}-")
 
 
 def _entries(connection: Connection) -> list[Key]:

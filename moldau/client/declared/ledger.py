@@ -3,17 +3,23 @@
 Kept in a compacted topic of the cluster itself: every machine sees it, and it works on any Kafka. Labels on the
 resources would not: topics take no settings that a broker does not know, users and access control entries have none.
 
-    topic  _moldau-applied, one partition, cleanup.policy=compact
+    topic  _moldau-applied-SET (_moldau-applied for the default set), one partition, cleanup.policy=compact
     key    ["default","topic","orders",""]        the set of files, and the item
     value  {"id":"V797..."}                       the id of the topic, also for its settings: one that was made anew by
                                                   somebody else is not ours
                                                   null: taken away again
+
+A named set has its own topic, because whoever can write it decides what `--prune` deletes. Earlier releases kept all
+sets in _moldau-applied; a set that has records there continues there.
 """
 
 from __future__ import annotations
 
+import hashlib
+import re
 import time
 from collections.abc import Mapping
+from functools import cached_property
 
 import msgspec
 from confluent_kafka import KafkaException, Producer
@@ -23,9 +29,21 @@ from moldau.client.config import Connection
 from moldau.client.declared.items import Key
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.fetching import EARLIEST, LATEST, BulkReader
+from moldau.client.rights import CODES, TOPIC, Right, missing_rights, require_rights
 
 NAME = "_moldau-applied"
+DEFAULT_SET = "default"
 READ_S = 60.0
+
+
+def topic_of(name: str) -> str:
+    """The topic of a set. Names with other characters get a hash, so that no two sets have colliding topics."""
+    if name == DEFAULT_SET:
+        return NAME
+    plain = re.sub(r"[^A-Za-z0-9-]", "-", name)[:200]
+    if plain != name:
+        plain += "." + hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()[:12]
+    return f"{NAME}-{plain}"
 
 
 class Ledger:
@@ -39,20 +57,51 @@ class Ledger:
         self._producer: Producer | None = None
         self.made: dict[Key, str] = {}
 
-    def load(self) -> None:
-        """Read the topic, if it is there. Raises Unreachable, KafkaError."""
+    @cached_property
+    def topic(self) -> str:
+        """Where the set is stored. Raises Unreachable, KafkaException."""
+        own = topic_of(self._set)
+        if own == NAME or self._is_visible(own) or not self._is_allowed(NAME, "write,create"):
+            return own
+        if not self._is_allowed(own, "write,create"):
+            return NAME  # the user has only the rights that earlier releases needed
+        if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):
+            return own
+        self._read(NAME)
+        has_records, self.made = bool(self.made), {}
+        return NAME if has_records else own
+
+    def _is_allowed(self, topic: str, operations: str) -> bool:
+        return not missing_rights(self._connection, [Right(operations, TOPIC, topic)])
+
+    def _is_visible(self, topic: str) -> bool:
         try:
-            self._cluster.topics([NAME])
+            return bool(self._cluster.topics([topic]))
+        except NotFound:
+            return False
+        except KafkaException as error:
+            if error.args[0].code() != CODES[TOPIC]:
+                raise
+            return False
+
+    def load(self) -> None:
+        """Read the topic, if it is there. Raises Unreachable, KafkaError, KafkaException."""
+        require_rights(self._connection, [Right("read", TOPIC, self.topic, optional="write,create")])
+        try:
+            self._cluster.topics([self.topic])
         except NotFound:
             return
+        self._read(self.topic)
+
+    def _read(self, topic: str) -> None:
         with BulkReader(self._connection) as reader:
-            places = [(NAME, partition) for partition in range(reader.partitions(NAME))]
+            places = [(topic, partition) for partition in range(reader.partitions(topic))]
             ends = reader.offsets(places, LATEST)
             reader.seek(reader.offsets(places, EARLIEST))
             deadline = time.monotonic() + READ_S
             while reader.keep_behind(ends):
                 if time.monotonic() > deadline:
-                    raise Unreachable(f"{NAME} cannot be read to its end: {reader.problem or 'its leader is slow'}")
+                    raise Unreachable(f"{topic} cannot be read to its end: {reader.problem or 'its leader is slow'}")
                 for part in reader.read(1.0):
                     for record in part.records():
                         self._take(record.key, record.value)
@@ -82,14 +131,14 @@ class Ledger:
         for key, id in changes.items():
             value = None if id is None else msgspec.json.encode({"id": id} if id else {})
             self._producer.produce(
-                NAME,
+                self.topic,
                 value,
                 msgspec.json.encode([self._set, *key]),
                 partition=0,
                 on_delivery=lambda error, _: failures.append(KafkaException(error)) if error else None,
             )
         if self._producer.flush(self._connection.timeout_s):
-            raise Unreachable(f"{NAME} takes no records: what was changed is not written down")
+            raise Unreachable(f"{self.topic} takes no records: what was changed is not written down")
         if failures:
             raise failures[0]
 
@@ -97,9 +146,10 @@ class Ledger:
         """See that the topic is there. Raises KafkaException."""
         if self._there:
             return
+        require_rights(self._connection, [Right("write,create", TOPIC, self.topic, optional="read")])
         try:
-            self._cluster.topics([NAME])
+            self._cluster.topics([self.topic])
         except NotFound:
-            self._cluster.create_topic(NAME, 1, -1, {"cleanup.policy": "compact"})
-            self._cluster.new_topics([NAME])
+            self._cluster.create_topic(self.topic, 1, -1, {"cleanup.policy": "compact"})
+            self._cluster.new_topics([self.topic])
         self._there = True

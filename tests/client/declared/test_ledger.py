@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.declared.items import Key
-from moldau.client.declared.ledger import Ledger
+from moldau.client.declared.ledger import Ledger, topic_of
 
 ORDERS, BOB = Key("topic", "orders"), Key("user", "bob", "SCRAM-SHA-512")
 
@@ -32,3 +32,18 @@ def test_strange_records_are_passed_over(connection: Connection) -> None:
     for key, value in ((None, b"x"), (b"x", b"{}"), (b'["mine","topic"]', b"{}"), (b'["mine","a","b","c"]', b"x")):
         ledger._take(key, value)
     assert ledger.made == {}
+
+
+def test_a_new_set_has_its_own_topic_and_an_old_one_stays(connection: Connection) -> None:
+    cluster = Cluster(connection)
+    Ledger(connection, cluster, "default").prepare()
+    producer = connection.producer({})
+    producer.produce("_moldau-applied", b'{"id":"V797"}', b'["old","topic","orders",""]')  # as e7dcdba1 writes it
+    assert producer.flush(30) == 0
+    assert made(connection, "old") == {ORDERS: "V797"}
+    Ledger(connection, cluster, "old").note({BOB: ""})
+    Ledger(connection, cluster, "new").note({BOB: ""})
+    assert (made(connection, "old"), made(connection, "new")) == ({ORDERS: "V797", BOB: ""}, {BOB: ""})
+    topics = [Ledger(connection, cluster, name).topic for name in ("old", "new")]
+    assert topics == ["_moldau-applied", "_moldau-applied-new"]
+    assert len({topic_of(name).replace(".", "_") for name in ("a.b", "a_b", "a-b", "a b")}) == 4

@@ -1,0 +1,135 @@
+"""Checks a program's rights at its start, and lists all that are missing as `moldau acl create` commands.
+
+Without this check they show one at a time, some only after a timeout. The check is advisory: what the cluster does not
+reveal counts as allowed, and a later request reports it (see `denials`).
+"""
+
+from __future__ import annotations
+
+import logging
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from moldau.client.config import Connection
+from moldau.client.wire import Brokers
+from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from moldau.security.acl import Operation
+
+logger = logging.getLogger("moldau.client")
+
+CHECK_TIMEOUT_S = 3.0
+NOT_TOLD = -(1 << 31)
+# Not taken from `denials`, which loads librdkafka: the event store works without it.
+TOPIC, GROUP, TRANSACTIONAL_ID = "topic", "group", "transactional-id"
+CODES = {
+    TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    TRANSACTIONAL_ID: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+}
+_KEY_TYPES = {GROUP: 0, TRANSACTIONAL_ID: 1}
+
+
+class Right(NamedTuple):
+    """Operations on a resource, in the words of `moldau acl create`. `create` counts only while a topic is missing.
+
+    `prefix`: the ACL to recommend is for this prefix of the name. `optional`: operations that not every use needs; they
+    are recommended only along with others.
+    """
+
+    operations: str
+    kind: str
+    name: str
+    prefix: str = ""
+    optional: str = ""
+
+    def __str__(self) -> str:
+        resource = f"prefixed {shlex.quote(self.prefix)}" if self.prefix else shlex.quote(self.name)
+        return f"{self.operations} on {self.kind} {resource}"
+
+
+def require_rights(connection: Connection, rights: Sequence[Right]) -> None:
+    """Raises KafkaException, with the authorization error of the first missing right, if any is missing."""
+    from confluent_kafka import KafkaError, KafkaException
+
+    if missing := missing_rights(connection, rights):
+        raise KafkaException(KafkaError(int(CODES[missing[0].kind]), explanation(connection, missing)))
+
+
+def explanation(connection: Connection, missing: Sequence[Right]) -> str:
+    """The error message for rights that are missing."""
+    principal = shlex.quote(_principal(connection))
+    commands = dict.fromkeys(f"`moldau acl create allow {principal} {right}`" for right in missing)
+    text = f"Authorization failed: it takes {missing[0]}. An administrator can add what is missing: "
+    return text + ", ".join(commands)
+
+
+def missing_rights(connection: Connection, rights: Sequence[Right]) -> list[Right]:
+    """What the cluster denies of `rights`. Connections without SASL or TLS have no identity, and are not checked."""
+    if connection.settings.get("security.protocol", "plaintext").lower() == "plaintext":
+        return []
+    connection = replace(connection, timeout_s=min(connection.timeout_s, CHECK_TIMEOUT_S))
+    try:
+        with Brokers(connection) as brokers:
+            found = [
+                _missing_on_topic(connection, brokers, right) if right.kind == TOPIC else _missing_on_id(brokers, right)
+                for right in rights
+            ]
+    except MoldauError as error:
+        logger.debug("rights could not be checked: %s", error)
+        return []
+    return [right for right in found if right is not None]
+
+
+def _missing_on_topic(connection: Connection, brokers: Brokers, right: Right) -> Right | None:
+    request = MetadataRequest(
+        [MetadataRequestTopic(name=right.name)],
+        allow_auto_topic_creation=False,
+        include_topic_authorized_operations=True,
+    )
+    (topic,) = brokers.any.ask(request, MetadataResponse).topics
+    if topic.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, CODES[TOPIC]):
+        return None
+    is_hidden = topic.error_code == CODES[TOPIC]
+
+    def is_denied(word: str) -> bool:
+        if is_hidden:
+            return True
+        bits = topic.topic_authorized_operations
+        if bits == NOT_TOLD or bits >> Operation[word.upper().replace("-", "_")] & 1:
+            return False
+        return word != "create" or (topic.error_code != ErrorCode.NONE and not _may_create(connection, right.name))
+
+    denied = [word for word in right.operations.split(",") if is_denied(word)]
+    if not denied:
+        return None
+    denied += [word for word in right.optional.split(",") if word and is_denied(word)]
+    return right._replace(operations=",".join(denied))
+
+
+def _may_create(connection: Connection, topic: str) -> bool:
+    """CREATE on the cluster is enough too, and only a dry run reveals it to a user who may not describe the cluster."""
+    from confluent_kafka import KafkaException
+
+    from moldau.client.admin import Cluster
+
+    try:
+        Cluster(connection).create_topic(topic, 1, -1, {}, validate_only=True)
+    except KafkaException as error:
+        return bool(error.args[0].code() != CODES[TOPIC])
+    return True
+
+
+def _missing_on_id(brokers: Brokers, right: Right) -> Right | None:
+    """FindCoordinator needs DESCRIBE, which READ and WRITE imply."""
+    request = FindCoordinatorRequest(key_type=_KEY_TYPES[right.kind], coordinator_keys=[right.name])
+    (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+    return right if found.error_code == CODES[right.kind] else None
+
+
+def _principal(connection: Connection) -> str:
+    """With a placeholder where a token or a certificate has the name."""
+    return f"User:{connection.settings.get('sasl.username') or 'NAME'}"
