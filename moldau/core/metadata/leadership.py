@@ -111,6 +111,12 @@ def leads_any(image: ClusterImage, broker_id: int) -> bool:
     return any(partition.leader == broker_id for topic in image.topics_by_id.values() for partition in topic.partitions)
 
 
+def is_imbalanced(image: ClusterImage) -> bool:
+    """Whether some partition with several replicas is not led by its preferred one."""
+    partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
+    return any(len(partition.replicas) > 1 and partition.leader != partition.replicas[0] for partition in partitions)
+
+
 def holds_up_others(image: ClusterImage, broker_id: int) -> bool:
     """Whether a broker is in sync somewhere beside others: they could lead in its place, or need not wait for it."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)

@@ -44,6 +44,7 @@ log = logging.getLogger("moldau.metadata")
 ANSWER_PART = 4  # of the time that a broker may be silent is for its answer
 SLICE = 100  # partitions that change at once: some milliseconds
 REPLACED_KEPT = 1000  # broker processes that others took the place of
+RESTART_REBALANCE_MS = 5000  # between preferred elections after a full restart
 ELECTIONS_MAX = 1000  # that the controller holds at once by itself; the rest follows with the next tick
 
 
@@ -57,6 +58,9 @@ class Membership:
         self._clock = clock
         self._sessions = Sessions(config.session_timeout_ms)
         self._rebalance_due_ms = self._unclean_due_ms = 0
+        self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
+        self._found = ClusterImage()  # when this controller became the active one
+        self._heard: set[BrokerEpoch] = set()  # since then; of each broker the epoch in `_found` and the newest
         self.evidence: Evidence | None = None  # where there are other nodes
         self.own_id = -1  # this node, which lives
         self.defer: Callable[[Callable[[], None]], object] = _at_once  # to the loop's next turn
@@ -69,6 +73,7 @@ class Membership:
     def _lead(self) -> None:
         now_ms = self._clock.monotonic_ms()
         self._sessions.begin_all(self._writer.latest, now_ms)
+        self._found, self._heard = self._writer.latest, set()
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
         self._unclean_due_ms = now_ms  # the last controller may have ended between a broker's return and its elections
         self._ask_silent_ones(now_ms + 1)  # everybody: this controller has heard nobody yet
@@ -111,6 +116,9 @@ class Membership:
                 refused = self._writer.append([record])
             if refused is None and known is not None and before is not None and before.epoch != epoch:
                 self._sessions.end(before)
+                inherited = self._found.brokers.get(known.id)
+                if inherited is None or inherited.epoch != known.epoch:
+                    self._heard.discard(before)
                 self._replaced.append(known.incarnation_id)
             if refused is not None:
                 log.warning("broker %d is not registered: %s", request.broker_id, refused.message or refused.code.name)
@@ -125,8 +133,10 @@ class Membership:
         else:
             if before in self._becoming and known is not None and known.incarnation_id != request.incarnation_id:
                 self._ended.add(before)  # else it would take up what this one gives up, for ever
-            settings = self._settings
-            self._in_slices(lambda latest: registering.records_for_broker(latest, request, settings), registered)
+            settings, takeover = self._settings, registering.Takeover(self._found, self._heard)
+            self._in_slices(
+                lambda latest: registering.records_for_broker(latest, request, settings, takeover), registered
+            )
         return answer
 
     def heartbeat(self, request: BrokerHeartbeatRequest) -> Pending[BrokerHeartbeatResponse]:
@@ -146,6 +156,10 @@ class Membership:
         session = self._sessions.heard(broker, request.current_metadata_offset, self._clock.monotonic_ms())
         standing = Standing(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
         state = heartbeats.next_state(writer.latest, request, session, standing)
+        if fenced and state is State.LIVE:
+            self._notice_full_restart()
+        if not request.want_fence:  # a broker's next process sends those too, in the name of the old one
+            self._heard.add(broker)
         response = BrokerHeartbeatResponse(
             is_caught_up=request.current_metadata_offset >= request.broker_epoch,
             is_fenced=state in (State.FENCED, State.GONE),
@@ -166,6 +180,15 @@ class Membership:
 
         self._become(broker, state, done)
         return answer
+
+    def _notice_full_restart(self) -> None:
+        """The first broker that returns may get every partition: the others must not wait minutes for their share."""
+        image = self._writer.latest
+        serving = any(BrokerEpoch(each.id, each.epoch) in self._heard for each in image.live_brokers())
+        if not serving and leadership.is_imbalanced(image):
+            now_ms = self._clock.monotonic_ms()
+            self._restart_ends_ms = now_ms + 1000 * self._config.rebalance_interval_s
+            self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
 
     def alter_partition(self, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
         """A leader changes the in-sync replicas of its partitions."""
@@ -260,6 +283,8 @@ class Membership:
         if now_ms >= self._rebalance_due_ms:
             balanced = not self._config.rebalances_leaders or self._elect(leadership.elect_preferred(image, settings))
             self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s if balanced else now_ms
+            if now_ms < self._restart_ends_ms and leadership.is_imbalanced(self._writer.latest):
+                self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
         if now_ms >= self._unclean_due_ms:
             done = self._elect(leadership.elect_uncleanly(image, settings))
             self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms

@@ -88,7 +88,10 @@ class Candidates(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """What a partition is to become; None: as it is. `lost`: replicas whose logs may have become shorter."""
+    """What a partition is to become; None: as it is. `lost`: replicas whose logs may have become shorter.
+
+    `complete`: replicas that are known to have every committed record, though they are neither in sync nor eligible.
+    """
 
     in_sync: Sequence[int] | None = None
     replicas: Sequence[int] | None = None
@@ -97,6 +100,7 @@ class Target:
     recovery_state: int | None = None
     directories: Mapping[int, bytes] = field(default_factory=dict)
     lost: Collection[int] = ()
+    complete: Collection[int] = ()
 
 
 class _Elected(NamedTuple):
@@ -118,7 +122,7 @@ def change(
     if completed is not None:
         replicas, in_sync = completed
         adding = removing = ()
-    eligible = _eligible(old, replicas, in_sync, target.lost, rules)
+    eligible = _eligible(old, replicas, in_sync, target, rules)
 
     def valid(replica: int) -> bool:
         standing = replica in in_sync or (not in_sync and replica in eligible)
@@ -178,7 +182,7 @@ def _or(wanted: Sequence[int] | None, old: tuple[int, ...]) -> tuple[int, ...]:
 
 
 def _eligible(
-    old: PartitionImage, replicas: tuple[int, ...], in_sync: tuple[int, ...], lost: Collection[int], rules: Rules
+    old: PartitionImage, replicas: tuple[int, ...], in_sync: tuple[int, ...], target: Target, rules: Rules
 ) -> tuple[int, ...]:
     """Who has every committed record without being in sync: nothing was committed since too few were."""
     if not rules.keeps_eligible:
@@ -188,8 +192,8 @@ def _eligible(
     return tuple(
         sorted(
             replica
-            for replica in {*old.eligible, *old.isr}
-            if replica not in in_sync and replica not in lost and replica in replicas
+            for replica in {*old.eligible, *old.isr, *target.complete}
+            if replica not in in_sync and replica not in target.lost and replica in replicas
         )
     )
 

@@ -2,7 +2,8 @@
 
 Who starts anew may have lost the end of its logs. So it first gives up leadership and its place among the in-sync
 replicas wherever another one is in sync; what nobody else can lead returns to it when it is unfenced, with a higher
-leader epoch.
+leader epoch. It stays eligible to lead (KIP-966) if it stopped cleanly, or if the topic is synced and the replica's
+directory is still there: such a replica has synced every record that it acknowledged.
 
 A second process of a registered broker is refused while the first one is heard, unless it has a log directory of the
 first one: that is locked by one process at a time, so the first has ended. That does not count for a process which was
@@ -11,14 +12,24 @@ replaced before: its request came late.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import leadership
+from moldau.core.metadata.confined import is_ours
 from moldau.core.metadata.decision import Decision, Record
+from moldau.core.metadata.directories import directory_of
 from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION
-from moldau.core.metadata.image import BrokerImage, ClusterImage
-from moldau.core.metadata.partition_change import TopicSettings
+from moldau.core.metadata.image import (
+    MIGRATING_DIRECTORY,
+    UNASSIGNED_DIRECTORY,
+    BrokerImage,
+    ClusterImage,
+    PartitionImage,
+    TopicImage,
+)
+from moldau.core.metadata.partition_change import Candidates, Target, TopicSettings, change, rules_of
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.protocol.stored.metadata import (
@@ -32,6 +43,13 @@ from moldau.core.protocol.stored.metadata import (
 
 RESERVED_DIRECTORIES = 100  # Kafka keeps the first ids for meanings of their own
 SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
+
+
+class Takeover(NamedTuple):
+    """The cluster as the active controller found it, and the broker epochs that have sent it a heartbeat since."""
+
+    image: ClusterImage
+    heard: Collection[tuple[int, int]]
 
 
 def registration_problem(
@@ -102,7 +120,7 @@ def _features_problem(image: ClusterImage, request: BrokerRegistrationRequest) -
 
 
 def records_for_broker(
-    image: ClusterImage, request: BrokerRegistrationRequest, settings: TopicSettings
+    image: ClusterImage, request: BrokerRegistrationRequest, settings: TopicSettings, takeover: Takeover | None = None
 ) -> Iterator[Record]:
     """What a new process gives up first. The registration itself (`registration_record`) comes behind it.
 
@@ -112,8 +130,61 @@ def records_for_broker(
     if known is None or known.incarnation_id == request.incarnation_id:
         return
     stopped_cleanly = known.epoch == request.previous_broker_epoch
-    lost = image.features.get(ELIGIBLE_REPLICAS_VERSION, 0) > 0 and not stopped_cleanly
-    yield from leadership.give_up(image, request.broker_id, settings, lost=lost)
+    if stopped_cleanly or not image.features.get(ELIGIBLE_REPLICAS_VERSION, 0):
+        yield from leadership.give_up(image, known.id, settings)
+        return
+    candidates = Candidates(image, without=known.id)
+    for topic in image.topics_by_id.values():
+        for index, partition in enumerate(topic.partitions):
+            if known.id not in (*partition.isr, *partition.eligible, partition.leader):
+                continue
+            left = [replica for replica in partition.isr if replica != known.id]
+            synced = settings(image, topic.name).durable
+            if synced and _kept_log(known, partition, request.log_dirs):
+                target = Target(in_sync=left)
+            else:
+                last = synced and not left and set(partition.eligible) <= {known.id}
+                complete = _in_sync_before_outage(image, topic, index, known, takeover) if last and takeover else ()
+                target = Target(in_sync=left, lost=(known.id,), complete=complete)
+            rules = rules_of(image, topic, settings)
+            record = change((topic, index), target, candidates, rules, rules.choice)
+            if record is not None:
+                yield record
+
+
+def _kept_log(before: BrokerImage, partition: PartitionImage, directories: Collection[bytes]) -> bool:
+    """Whether a broker that has `directories` now still has what it synced. Apache Kafka's brokers do not sync."""
+    directory = directory_of(partition, before.id)
+    unknown = directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY)
+    needed = set(before.directories) if unknown else {directory}
+    return is_ours(before) and bool(needed) and needed <= set(directories)
+
+
+def _in_sync_before_outage(
+    image: ClusterImage, topic: TopicImage, index: int, last: BrokerImage, takeover: Takeover
+) -> list[int]:
+    """The replicas that were in sync with `last` when all of them went down together, and still have their logs.
+
+    The controller removes them from the ISR one by one. With min.insync.replicas=1 only the last one stays eligible,
+    since it could have committed alone. It has not if none of the old processes has been running since.
+    """
+    found, heard = takeover
+    old_topic = found.topics_by_id.get(topic.id)
+    if old_topic is None or index >= len(old_topic.partitions):
+        return []
+    old, now = old_topic.partitions[index], topic.partitions[index]
+    members = [found.brokers[id] for id in old.isr if id in found.brokers]
+    if (last.id, last.epoch) not in [(each.id, each.epoch) for each in members]:
+        return []
+    if any((each.id, each.epoch) in heard for each in members):
+        return []
+    return [
+        each.id
+        for each in members
+        if each.id in image.brokers
+        and directory_of(now, each.id) == directory_of(old, each.id)
+        and _kept_log(each, old, image.brokers[each.id].directories)
+    ]
 
 
 def registration_record(image: ClusterImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:

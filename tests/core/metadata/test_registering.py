@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from itertools import permutations
 from typing import Any
 
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.config import LogConfig
 from moldau.core.metadata import registering
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import NO_LEADER, ClusterImage
-from moldau.core.metadata.partition_change import default_settings
+from moldau.core.metadata.image import NO_LEADER, ClusterImage, FeatureRange
+from moldau.core.metadata.partition_change import DEFAULT_SETTINGS
 from moldau.core.protocol.messages import controller_registration
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
@@ -40,8 +43,13 @@ def refused(image: ClusterImage, asked: BrokerRegistrationRequest, *, heard: boo
     return None if problem is None else problem.code
 
 
-def after(image: ClusterImage, asked: BrokerRegistrationRequest) -> ClusterImage:
-    given_up = list(registering.records_for_broker(image, asked, default_settings))
+def after(
+    image: ClusterImage,
+    asked: BrokerRegistrationRequest,
+    config: LogConfig = DEFAULT_SETTINGS,
+    takeover: registering.Takeover | None = None,
+) -> ClusterImage:
+    given_up = list(registering.records_for_broker(image, asked, lambda *_: config, takeover))
     image = replayed(image, given_up) if given_up else image
     return replayed(image, [registering.registration_record(image, asked, image.offset + 1)])
 
@@ -104,15 +112,52 @@ def test_an_amended_registration_changes_no_leader() -> None:
     assert (new.brokers[1].epoch, new.brokers[1].live, new.brokers[1].rack) == (image.brokers[1].epoch, True, "r")
 
 
-def test_after_an_unclean_end_a_replica_is_not_eligible() -> None:
+def test_after_an_unclean_end_a_page_cache_replica_is_not_eligible() -> None:
     """With eligible replicas kept apart (KIP-966), the last one in sync stays eligible only if it ended in order."""
     image = replayed(EMPTY, [FeatureLevelRecord(name="eligible.leader.replicas.version", feature_level=1)])
     image = with_topics(NewTopic("t", assignments=[(0, [1, 2])]), image=with_brokers((1, 2), image))
     image = after(image, request(2, log_dirs=[OTHER]))
     clean = after(image, request(previous_broker_epoch=image.brokers[1].epoch)).topics_by_name["t"].partitions[0]
-    unclean = after(image, request()).topics_by_name["t"].partitions[0]
+    unclean = after(image, request(), LogConfig(durability="page-cache")).topics_by_name["t"].partitions[0]
     assert (clean.isr, clean.eligible, clean.leader) == ((), (1,), NO_LEADER)
     assert (unclean.isr, unclean.eligible, unclean.last_known_eligible) == ((), (), (1,))
+
+
+def replicated(*replicas: int) -> ClusterImage:
+    image = replayed(EMPTY, [FeatureLevelRecord(name="eligible.leader.replicas.version", feature_level=1)])
+    return with_topics(NewTopic("t", assignments=[(0, list(replicas))]), image=with_brokers(replicas, image))
+
+
+def eligible(image: ClusterImage) -> tuple[int, ...]:
+    return image.topics_by_name["t"].partitions[0].eligible
+
+
+def test_a_synced_replica_stays_eligible_only_with_its_directory_and_on_our_broker() -> None:
+    image = replicated(1)
+    assert eligible(after(image, request())) == (1,)
+    assert eligible(after(image, request(log_dirs=[OTHER]))) == ()
+    apache = replace(image.brokers[1], features={"metadata.version": FeatureRange(7, 30)})
+    assert eligible(after(replace(image, brokers={1: apache}), request())) == ()
+
+
+@pytest.mark.parametrize("minimum", [1, 2, 3])
+def test_after_a_power_cut_a_full_copy_is_eligible_whichever_disk_is_lost_and_in_any_order(minimum: int) -> None:
+    before = replicated(1, 2, 3)
+    config, takeover = LogConfig(min_insync_replicas=minimum), registering.Takeover(before, ())
+    for lost in (1, 2, 3):
+        for order in permutations((1, 2, 3)):
+            image = before
+            for id in order:
+                image = after(image, request(id, log_dirs=[OTHER if id == lost else DIRECTORY]), config, takeover)
+            assert eligible(image), (lost, order)
+            assert lost not in eligible(image), (lost, order)
+
+
+def test_replicas_that_a_running_leader_left_behind_do_not_become_eligible_when_its_disk_is_lost() -> None:
+    before = replicated(1, 2)
+    takeover = registering.Takeover(before, {(1, before.brokers[1].epoch)})
+    image = after(before, request(2), takeover=takeover)
+    assert eligible(after(image, request(1, log_dirs=[OTHER]), takeover=takeover)) == ()
 
 
 def test_a_controller_is_kept_for_snapshots() -> None:
