@@ -46,6 +46,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "a company's cluster": {
         "fullnameOverride": "my-moldau",
         "clusterId": "MkU3OEVBNTcwNTJENDM2Qk",
+        "storage": {"format": "never"},
         "config": {"log.retention.hours": 168, "log.segment.bytes": 1073741824, "compression.type": "zstd"},
         "external": {"enabled": True, "type": "NodePort", "port": 30092},
         "sasl": {"enabled": True, "secretName": "logins", "secretKey": "admin-password"},
@@ -152,6 +153,11 @@ def test_an_update_changes_nothing_that_kubernetes_or_the_volumes_keep() -> None
     assert kept("as it is") == kept("everything") == kept("without logins") == kept("a company's cluster")
     assert variables("as it is")["CLUSTER_ID"] == variables("everything")["CLUSTER_ID"]
     assert variables("a company's cluster")["CLUSTER_ID"] == "MkU3OEVBNTcwNTJENDM2Qk"
+
+
+def test_controllers_format_only_where_the_values_allow_it() -> None:
+    assert variables("as it is")["MOLDAU_AUTO_FORMAT_ENABLE"] == "true"
+    assert variables("a company's cluster")["MOLDAU_AUTO_FORMAT_ENABLE"] == "false"
 
 
 def test_alerts_and_dashboards_are_those_of_the_folder() -> None:

@@ -107,7 +107,8 @@ def test_an_instance_is_a_broker_with_places_of_its_own() -> None:
             .replace("/etc/moldau/moldau.toml", "/etc/moldau/%i.properties")
             .replace("/var/lib/moldau", "/var/lib/moldau-%i")
         ],
-        "StateDirectory": ["moldau-%i"],
+        "StateDirectory": ["moldau-%i", "moldau-%i.formatted"],
+        "Environment": ["MOLDAU_AUTO_FORMAT_MARKER_DIR=/var/lib/moldau-%i.formatted"],
         "LogsDirectory": ["moldau-%i"],
     }
     assert broker.keys() == instance.keys()
@@ -176,7 +177,7 @@ class Host:
         mounts = {"/etc/moldau": self._folder / "etc", own: self._credentials(found)}
         for kind, place in (("StateDirectory", "/var/lib"), ("LogsDirectory", "/var/log")):
             for each in found.get(kind, []):
-                mounts[f"{place}/{each}"] = self._network.folder(f"{self._name}-{kind}", DYNAMIC_USER)
+                mounts[f"{place}/{each}"] = self._network.folder(f"{self._name}-{kind}-{each}", DYNAMIC_USER)
         self.container = self._network.add(self._name, mounts=mounts)
         pairs = [shlex.split(each.replace("%d", own))[0].partition("=") for each in found.get("Environment", [])]
         command = [word.replace("/opt/moldau/bin/", "") for word in shlex.split(found["ExecStart"][0])]
@@ -215,7 +216,8 @@ def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
         said = hosts[0].container.call("moldau", "cluster", "brokers", "--output", "json", **client)
         assert len(json.loads(said.stdout)) == 3, said
         assert [host.container.stop() for host in hosts] == [[0]] * 3
-        logs = tmp_path / "volumes" / "node-1-LogsDirectory"
+        assert (tmp_path / "volumes" / "node-1-StateDirectory-moldau.formatted" / "node-1").exists()
+        logs = tmp_path / "volumes" / "node-1-LogsDirectory-moldau"
         assert any("User:node" in path.read_text() for path in logs.iterdir() if path.is_file())
 
 

@@ -18,6 +18,9 @@ config:
   auto.create.topics.enable: false
 
 storage:
+  # When controllers format an empty volume. install: until the first `helm upgrade`. always: for a replaced volume.
+  # never: for a running cluster whose manifests come from `helm template`. Brokers without a vote always may.
+  format: install
   size: 100Gi
   storageClassName: ""     # "": the cluster's default
   accessModes: [ReadWriteOnce]

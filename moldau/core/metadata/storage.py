@@ -4,9 +4,11 @@
                     bootstrap.checkpoint       the features that the first leader writes to the log
                     __cluster_metadata-0/00000000000000000000-0000000000.checkpoint     the voters: this node
                     __cluster_metadata-0/partition.metadata                            the topic's fixed id
+                    __cluster_metadata-0/self-formatted                                if a starting node did it
 
 The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. These are the files that Apache Kafka's
-`kafka-storage format --standalone` leaves (the last one Kafka adds at its first start). Crash story: meta.properties
+`kafka-storage format --standalone` leaves (Kafka adds partition.metadata at its first start, and has no
+self-formatted). Crash story: meta.properties
 comes last, and a directory that has none and nothing but the others is formatted again.
 """
 
@@ -37,7 +39,7 @@ from moldau.core.metadata import features, records
 from moldau.core.metadata.decision import Record
 from moldau.core.metadata.image import ClusterImage
 from moldau.core.metadata.names import CLUSTER_METADATA
-from moldau.core.quorum import snapshot
+from moldau.core.quorum import self_formatted, snapshot
 from moldau.core.quorum.driver import METADATA_TOPIC_ID
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
@@ -77,7 +79,8 @@ class Formatter(NamedTuple):
     None where this node does not begin a quorum of its own: the settings or other nodes say then who votes.
     `voters`: with whom this node begins a quorum instead, directory ids included; all of them are formatted with the
     same ones. `first`: what a new cluster knows beside its features, such as its first user. `levels`: those of its
-    features that are not the usual ones.
+    features that are not the usual ones. `automatic`: a starting node formats, not an operator. `forbidden`: why the
+    metadata directory must not be formatted; empty if it may.
     """
 
     files: Files
@@ -87,6 +90,8 @@ class Formatter(NamedTuple):
     first: Sequence[Record] = ()
     voters: tuple[Voter, ...] = ()
     levels: Mapping[str, int] = {}
+    automatic: bool = False
+    forbidden: str = ""
 
     def new_id(self, node_id: int, *, of_metadata: bool) -> bytes:
         """A directory's id: that of a voter is known to the others already."""
@@ -119,6 +124,8 @@ def prepare(
             problems[path] = str(error)
     _check_owners(found, node_id, cluster_id, metadata_directory)
     _check_metadata(formatter.files, found, metadata_directory)
+    if found[metadata_directory] is None and formatter.forbidden:
+        raise StorageError(f"{metadata_directory} is empty: is its disk mounted? {formatter.forbidden}")
     owner = next((meta.cluster_id for meta in found.values() if meta is not None), "")
     if not cluster_id and not owner and formatter.endpoint is None:
         raise ConfigError(
@@ -220,7 +227,7 @@ def _check_empty(files: Files, path: str, names: list[str]) -> None:
     left = [name for name in names if name not in (BOOTSTRAP_FILE, f"{META_FILE}.tmp", f"{BOOTSTRAP_FILE}.tmp")]
     if left == [METADATA_DIRECTORY]:
         inside = files.list(f"{path}/{METADATA_DIRECTORY}")
-        left = [name for name in inside if not name.startswith((_START.file, PARTITION_FILE))]
+        left = [name for name in inside if not name.startswith((_START.file, PARTITION_FILE, self_formatted.FILE))]
     if left:
         raise StorageError(
             f"{path} holds {left[0]} but no {META_FILE}: it is not an empty directory, and not a data directory of "
@@ -258,6 +265,9 @@ def _write_metadata(formatter: Formatter, path: str, me: ReplicaKey) -> None:
     files.make_directory(f"{path}/{METADATA_DIRECTORY}")
     topic = encode_partition_metadata(METADATA_TOPIC_ID)
     files.write_file(f"{path}/{METADATA_DIRECTORY}/{PARTITION_FILE}", topic)
+    marker = f"{path}/{METADATA_DIRECTORY}/{self_formatted.FILE}"
+    if formatter.automatic:
+        files.write_file(marker, b"")
     voters = formatter.voters or (() if formatter.endpoint is None else (Voter(me, (formatter.endpoint,)),))
     if voters:
         start = b"".join(snapshot.encode(_START, VoterSet(voters), [], now_ms, now_ms))

@@ -27,7 +27,7 @@ from moldau.core.protocol.messages.fetch_snapshot import (
     PartitionSnapshot,
 )
 from moldau.core.protocol.messages.vote import AskedVote, VoteRequest, VoteResponse
-from moldau.core.quorum import wire
+from moldau.core.quorum import self_formatted, wire
 from moldau.core.quorum.raft import NEVER_MS, LogEnd
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey
@@ -69,6 +69,7 @@ class Answers:
         self._driver = driver
         self.waiting: list[_Waiting] = []
         self._readers: dict[ReplicaKey, _Reader] = {}
+        self._was_fetched = False  # by a node of this cluster
         self._kinds: dict[type[Any], Callable[[Any, Any, int, str], Any]] = {
             VoteRequest: self._vote,
             BeginQuorumEpochRequest: self._begin_epoch,
@@ -81,6 +82,9 @@ class Answers:
         """The answer, or a `Pending`. A request about another cluster or topic is refused as a whole."""
         own = self._driver.nodes.cluster_id
         kind = type(request)
+        if own and self._is_claim(request, own):
+            self._driver.halt_claimed(request.cluster_id or own)
+            return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
         if own and request.cluster_id not in (None, own):
             return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
         asked = wire.partition_of(request)
@@ -88,6 +92,14 @@ class Answers:
             return _RESPONSES[kind](error_code=ErrorCode.INVALID_REQUEST)
         answer = self._kinds[kind](request, asked, version, listener)
         return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._driver.forgetful else answer
+
+    def _is_claim(self, request: Any, cluster_id: str) -> bool:
+        driver = self._driver
+        if not driver.self_formatted or driver.forgetful:
+            return False
+        alone = driver.raft.alone
+        just_founded = alone and driver.epoch <= 1 and not self._was_fetched
+        return self_formatted.is_claim(request, cluster_id, driver.me, alone=alone, just_founded=just_founded)
 
     # --- elections ---------------------------------------------------------------------------------------------------
 
@@ -148,6 +160,7 @@ class Answers:
     # --- fetches -----------------------------------------------------------------------------------------------------
 
     def _fetch(self, request: FetchRequest, _asked: FetchPartition, version: int, listener: str) -> Any:
+        self._was_fetched = True
         answer = self._read(request, version, listener)
         self._driver.settle()  # what this replica has may be what a majority lacked
         if request.max_wait_ms <= 0 or self._says_something(request, answer):

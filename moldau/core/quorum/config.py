@@ -79,6 +79,14 @@ class QuorumConfig:
         doc="Bytes of a metadata snapshot that one request asks for.",
     )
 
+    first_election_wait_ms: int = option(
+        "moldau.quorum.first.election.wait.ms",
+        20_000,
+        at_least=0,
+        at_most=INT_MAX,
+        doc="How long a majority of controllers that formatted their own directories waits for all other voters "
+        "before the first election. A missing voter may have the only copy of the metadata.",
+    )
     auto_join: bool = option(
         "controller.quorum.auto.join.enable",
         False,

@@ -21,8 +21,9 @@ from moldau.core.base.recent import Recent
 from moldau.core.net.links import Address, LinkFailure
 from moldau.core.protocol.batch import RecordBatch, read_batches
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, LeaderChangeMessage, VotersRecord
-from moldau.core.quorum import election, snapshot, wire
+from moldau.core.quorum import election, self_formatted, snapshot, wire
 from moldau.core.quorum.answering import Answers
+from moldau.core.quorum.committed import CommittedOffset
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.election import ElectionState
 from moldau.core.quorum.entries import ControlType, Entry, control_batch, data_batch, read_entries
@@ -87,6 +88,8 @@ class QuorumDriver:
         first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
         self.history = VoterHistory(VoterSet(first, STATIC_VOTERS))
         self.raft = self._make_raft(ElectionState())
+        self.committed = CommittedOffset(self, directory)
+        self.self_formatted = False
         self._answers = Answers(self)
         self._fetcher = Fetcher(self)
         self.membership = Membership(self)
@@ -100,7 +103,7 @@ class QuorumDriver:
         self.retired = False
         # Whether the node may become a voter by itself: who cannot stay would take a vote with it when it stops.
         self.may_join: Callable[[], bool] = _always
-        self.forgetful = False  # its vote could not be written: it says nothing more, and the node ends
+        self.forgetful = False  # its vote could not be written, or it halted: it says nothing more, and the node ends
         self._snapshots_taken = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
         self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, how many entries, when
         self.appended = Recent()  # entries
@@ -164,10 +167,13 @@ class QuorumDriver:
         Raises StorageError for a directory that cannot be carried on, and what the state machine raises.
         """
         self._machine = machine
+        self._load_self_formatted()
         size = self._look_through()
+        self.committed.load()
         self._check_voters()
         election = self._stored_election()
         self.raft = self._make_raft(election)
+        self.raft.first_wait_ms = self.config.first_election_wait_ms if self.self_formatted else 0
         if self.snapshot is not None:
             machine.restore(self._stored_snapshot(self.snapshot))
             self._applied = self.raft.high_watermark = self.snapshot.offset
@@ -232,6 +238,30 @@ class QuorumDriver:
         """This node is about to stop: let another voter lead, and do nothing more than answer."""
         self.resign()
         self.retired = True
+
+    def halt_diverged(self, leader_id: int) -> None:
+        """The leader lacks metadata that is committed here. Following it would erase topics, so the node stops."""
+        self._halt(
+            f"the leader of the metadata quorum, node {leader_id}, does not have the metadata that node {self.me.id} "
+            f"has committed up to offset {self.committed.offset}: a majority of the controllers probably started with "
+            f"empty or outdated disks. Nothing was removed from {self._directory}. To recover, stop all nodes. Mount "
+            "the missing disks, or move aside the data directories of the controllers that started anew. Then start "
+            "the nodes that have the metadata to keep, and the others after them (docs/cluster.md, Lost disks)"
+        )
+
+    def halt_claimed(self, cluster_id: str) -> None:
+        """Another cluster counts this self-formatted node as its member: it stops, and does not start again."""
+        try:
+            self.host.files.write_file(f"{self._directory}/{self_formatted.FILE}", f"{cluster_id}\n".encode())
+        except OSError as error:
+            log.error("%s cannot be written: %s", self._directory, error)
+        self._halt(self_formatted.claimed_message(self._directory, self.me.id, cluster_id))
+
+    def _halt(self, why: str) -> None:
+        if not self.forgetful:
+            self.forgetful = self.retired = True
+            self._leading = False
+            self.host.fail(why)
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
@@ -373,6 +403,7 @@ class QuorumDriver:
 
     def _commit(self, high_watermark: int) -> None:
         self._time_commits(high_watermark)
+        self.committed.advanced()
         if self._leading:
             self._applied = high_watermark
             if self._machine is not None:
@@ -590,6 +621,16 @@ class QuorumDriver:
 
     # --- loading -----------------------------------------------------------------------------------------------------
 
+    def _load_self_formatted(self) -> None:
+        path = f"{self._directory}/{self_formatted.FILE}"
+        try:
+            self.self_formatted = self.host.files.exists(path)
+            claimed_by = self.host.files.read_file(path).decode(errors="replace").strip() if self.self_formatted else ""
+        except OSError as error:
+            raise StorageError(f"{path}: {error}") from error
+        if claimed_by:
+            raise StorageError(self_formatted.claimed_message(self._directory, self.me.id, claimed_by))
+
     def _look_through(self) -> int:
         """Find out who votes, and how much is stored. Returns the size of the newest snapshot."""
         self.snapshot = newest = self.snapshots.newest()
@@ -608,6 +649,7 @@ class QuorumDriver:
             self._check_reach(offset)
             for batch in self.log.batches(offset, self.log.end_offset):
                 self._snapshots_taken.appended_bytes += len(batch)
+                self.committed.scan(batch)
                 if RecordBatch(batch).is_control:
                     for entry in read_entries(batch):
                         _note_voters(self.history, entry, entry.last_offset)

@@ -25,6 +25,7 @@ from moldau.core.quorum.voters import LOGGED_VOTERS, Voter
 if TYPE_CHECKING:
     from moldau.core.protocol.messages.fetch import PartitionData
     from moldau.core.protocol.messages.fetch_snapshot import PartitionSnapshot
+    from moldau.core.quorum.committed import Anchor
     from moldau.core.quorum.driver import QuorumDriver
 
 log = logging.getLogger("moldau.quorum")
@@ -60,6 +61,8 @@ class Fetcher:
         self._snapshot: _Snapshot | None = None  # as far as it came
         self._update_due_ms = 0
         self._introduced = False  # static voters tell each leader who they are: it keeps that for an upgrade
+        self._verified = False  # this leader has what is committed here
+        self._anchor: Anchor | None = None  # the batch that the request under way asks for, to compare it
 
     def role_changed(self) -> None:
         """Another role, epoch or leader: begin anew."""
@@ -69,6 +72,8 @@ class Fetcher:
         self._snapshot = None
         self._update_due_ms = 0
         self._introduced = False
+        self._verified = False
+        self._anchor = None
 
     def wait_for_disk(self) -> None:
         """What the leader sent could not be written. It would be sent at once again, and the disk may be full."""
@@ -107,6 +112,12 @@ class Fetcher:
         if self._snapshot is not None:
             id, position = self._snapshot.id, len(self._snapshot.content)
             return wire.fetching_snapshot(name, driver.me, epoch, id, position, config.fetch_snapshot_max_bytes)
+        self._anchor = None if self._verified else self._last_committed()
+        if self._anchor is not None:
+            # Without a replica id, so that the leader does not take this offset for the end of this log.
+            anonymous, before = driver.me._replace(id=-1), self._anchor.before
+            return wire.fetching(name, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
+        self._verified = True
         now_ms = driver.host.clock.monotonic_ms()
         if driver.raft.role is Role.FOLLOWER and driver.nodes.endpoints and now_ms >= self._update_due_ms:
             self._update_due_ms = now_ms + config.fetch_timeout_ms
@@ -123,6 +134,13 @@ class Fetcher:
             max_wait_ms=MAX_WAIT_MS,
             max_bytes=config.fetch_max_bytes,
         )
+
+    def _last_committed(self) -> Anchor | None:
+        try:
+            return self._driver.committed.anchor()
+        except (CorruptData, OSError) as error:
+            log.error("the metadata log cannot be read: %s", error)
+            return None
 
     def _news(self, mine: Voter) -> Any | None:
         """What the leader does not know of this controller, or is to do for it."""
@@ -183,6 +201,8 @@ class Fetcher:
                 log.warning("%s:%d refuses fetches of the metadata: %s", address.host, address.port, code.name)
             return False
         if not raft.learn(*leads, now_ms):
+            if driver.committed.offset:  # only voters that forgot an epoch can give it a second leader
+                driver.halt_diverged(leads.leader_id)
             return False
         partition = wire.partition_of(answer)
         if leads.epoch != driver.epoch or raft.role is not Role.FOLLOWER:
@@ -192,6 +212,8 @@ class Fetcher:
                 self._take_snapshot(partition)
             elif partition.error_code:
                 return False
+            elif self._anchor is not None:
+                self._compare(self._anchor, partition)
             else:
                 self._take_records(partition)
         except (CorruptData, OSError) as error:
@@ -202,13 +224,27 @@ class Fetcher:
         raft.fetched(now_ms)
         return True
 
+    def _compare(self, anchor: Anchor, partition: PartitionData) -> None:
+        """Stop unless the leader has this committed batch. A snapshot in its place cannot be compared."""
+        theirs = next(iter(read_batches(bytes(partition.records or b""), cut_tail=True)), None)
+        same = theirs is not None and bytes(theirs.data()) == anchor.batch
+        if same or partition.snapshot_id.end_offset > 0:
+            self._verified = True
+        elif theirs is None and partition.diverging_epoch.epoch < 0:
+            raise CorruptData(f"the response lacks offset {anchor.before.offset}, which is committed")
+        else:
+            self._driver.halt_diverged(self._driver.leader_id)
+
     def _take_records(self, partition: PartitionData) -> None:
         driver = self._driver
         diverging, snapshot = partition.diverging_epoch, partition.snapshot_id
         if diverging.epoch >= 0:
             self._cut(diverging.epoch, diverging.end_offset)
         elif snapshot.epoch >= 0 and snapshot.end_offset >= 0:
-            self._snapshot = _Snapshot(SnapshotId(snapshot.end_offset, snapshot.epoch))
+            if snapshot.end_offset < driver.committed.offset:
+                driver.halt_diverged(driver.leader_id)
+            else:
+                self._snapshot = _Snapshot(SnapshotId(snapshot.end_offset, snapshot.epoch))
         else:
             if partition.records:
                 driver.take_over(bytes(partition.records))
@@ -220,10 +256,10 @@ class Fetcher:
         own = driver.log
         known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
         at = min(end, end_offset) if known == epoch or end < 0 else end
-        if at < driver.high_watermark:
-            raise CorruptData(f"the leader's log parts from this one at {at}, below what is committed")
-        if at < own.end_offset:
-            log.info("cutting the metadata log from offset %d to %d, as the leader has it", own.end_offset, at)
+        if at < driver.committed.offset:
+            driver.halt_diverged(driver.leader_id)
+        elif at < own.end_offset:
+            log.info("truncating the metadata log from offset %d to %d, as the leader has it", own.end_offset, at)
             own.truncate_to(at)
             driver.truncated()
 

@@ -98,6 +98,7 @@ class Raft:
     __slots__ = (
         "_asked",
         "_deadline_ms",
+        "_first_wait_ends_ms",
         "_granted",
         "_heard_ms",
         "_leader_left",
@@ -112,6 +113,7 @@ class Raft:
         "alone",
         "election",
         "endpoints",
+        "first_wait_ms",
         "high_watermark",
         "leader_endpoints",
         "me",
@@ -145,6 +147,9 @@ class Raft:
         self.endpoints = endpoints  # where this node's controller listens
         self.leader_endpoints: tuple[VoterEndpoint, ...] = ()
         self.progress: Progress | None = None  # of the replicas, while this one leads
+        # With an empty log this replica waits so long for all voters: a majority may have lost their disks.
+        self.first_wait_ms = 0
+        self._first_wait_ends_ms = NEVER_MS
         self._log_end = log_end
         self._random = random
         self._timing = timing
@@ -229,7 +234,7 @@ class Raft:
             self._deadline_ms = NEVER_MS
         elif self.role is Role.PROSPECTIVE:
             self._lose_pre_vote(now_ms)
-        elif self._leader_left:
+        elif self._leader_left and not self._needs_all_voters:
             self._stand(now_ms)
         else:
             self._prospect(now_ms)
@@ -374,16 +379,41 @@ class Raft:
         if not self._concerns(sent) or self.role not in (Role.PROSPECTIVE, Role.CANDIDATE):
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
+        if not granted:
+            self._first_wait_ends_ms = NEVER_MS  # that voter may have the metadata: it is the one to be elected
         if self.voters.agrees(self._granted):
             if self.role is Role.CANDIDATE:
                 self._lead(now_ms)
-            else:
+            elif not self._waits_for_voters(now_ms):
                 self._stand(now_ms)
         elif len(self._rejected & set(self.voters.ids)) > len(self.voters.voters) - self.voters.majority:
             if self.role is Role.CANDIDATE:
                 self._back_off(now_ms)
             else:
                 self._lose_pre_vote(now_ms)
+
+    @property
+    def _needs_all_voters(self) -> bool:
+        return self.first_wait_ms > 0 and self._log_end().offset == 0
+
+    def _waits_for_voters(self, now_ms: int) -> bool:
+        """A majority granted the pre-vote: whether the first election still has to wait for the others."""
+        missing = ", ".join(str(id) for id in self.voters.ids if id not in self._granted)
+        if not missing or not self._needs_all_voters:
+            return False
+        if self._rejected:
+            return True
+        if self._first_wait_ends_ms == NEVER_MS:
+            self._first_wait_ends_ms = now_ms + self.first_wait_ms
+            log.info("the first election waits up to %d ms for voters %s", self.first_wait_ms, missing)
+        if now_ms < self._first_wait_ends_ms:
+            return True
+        log.warning(
+            "holding the first election without voters %s, which did not answer in %d ms. This starts a new, empty "
+            "cluster. If the cluster existed before, stop this node: its disk is lost or not mounted",
+            *(missing, self.first_wait_ms),
+        )
+        return False
 
     def _back_off(self, now_ms: int) -> None:
         """This election is lost: wait a random time, and longer each time, before the next one."""

@@ -94,6 +94,7 @@ class Broker:
         self.configs = configs
         self.endpoints: list[Endpoint] = []
         self.failed = asyncio.Event()
+        self.failure = "the log directory of the metadata is offline, or every one"  # why `failed` is set
         self._files = files or OsFiles()
         self._clock = clock or SystemClock()
         self._loop = asyncio.get_running_loop()
@@ -325,6 +326,7 @@ class Broker:
 
     def _quorum_failed(self, why: str) -> None:
         log.critical("the metadata quorum cannot go on here: %s", why)
+        self.failure = why
         self.failed.set()
 
     def _registration(self) -> Registration:

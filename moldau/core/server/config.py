@@ -66,6 +66,17 @@ class BrokerConfig:
     cluster_id: str = option(
         "moldau.cluster.id", "", doc="The cluster id of a new data directory. If empty, a random one is generated."
     )
+    auto_format: bool = option(
+        "moldau.auto.format.enable",
+        True,
+        doc="Whether a node formats an empty data directory when it starts. If not, `moldau storage format` does it.",
+    )
+    format_marker_dir: str = option(
+        "moldau.auto.format.marker.dir",
+        "",
+        doc="A directory on another disk than the data, in which a node creates the file node-ID at its first start. "
+        "While that exists, the node does not format an empty data directory: its disk is lost or not mounted.",
+    )
     listeners: tuple[str, ...] = option(
         "listeners", (DEFAULT_LISTENER,), doc="The addresses to listen on, as NAME://HOST:PORT."
     )

@@ -48,7 +48,9 @@ def open_directories(
 ) -> tuple[LogDirectories, storage.Identity]:
     """Open them all. Raises ConfigError, StorageError; what was opened is given back then."""
     paths, metadata_path = paths_of(config)
+    formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
     identity = storage.prepare(formatter, paths, config.node_id, config.cluster_id, metadata_path)
+    _write_format_marker(config, formatter.files, identity.cluster_id)
     made = {path: make(path) for path in dict.fromkeys([metadata_path, *paths])}
     for path, directory in made.items():
         directory.siblings = [each for each in paths if each != path]
@@ -67,12 +69,42 @@ def open_directories(
     return directories, identity
 
 
+def _why_not_format(config: BrokerConfig, files: Files) -> str:
+    if not config.auto_format:
+        return (
+            "moldau.auto.format.enable is false. For a new node or a replaced disk, run `moldau storage format`, or "
+            "start once with that setting true (Helm: --set storage.format=always)"
+        )
+    if config.format_marker_dir and files.exists(_format_marker(config)):
+        return f"This node had data. If its disk was replaced, remove {_format_marker(config)} and start it again"
+    return ""
+
+
+def _format_marker(config: BrokerConfig) -> str:
+    return os.path.abspath(f"{config.format_marker_dir}/node-{config.node_id}")
+
+
+def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) -> None:
+    path = _format_marker(config)
+    try:
+        if config.format_marker_dir and not files.exists(path):
+            files.make_directory(os.path.dirname(path))
+            files.write_file(path, f"cluster.id={cluster_id}\n".encode())
+    except OSError as error:
+        raise StorageError(f"moldau.auto.format.marker.dir: {path} cannot be written: {error}") from error
+
+
 def warn_of_homeless(image: ClusterImage, node_id: int) -> None:
     """Say which partitions are offline because their log directory is not here."""
     missing = homeless(image, node_id)
     if missing:
         named = ", ".join(missing[:NAMED]) + (", ..." if len(missing) > NAMED else "")
-        log.warning("%d partitions are offline, their log directory is not here: %s", len(missing), named)
+        log.warning(
+            "%d partitions are offline, their log directory is not here: %s. If it is lost for good, "
+            "`moldau cluster elect --unclean` elects new leaders; records may be lost",
+            len(missing),
+            named,
+        )
 
 
 def _open(directory: LogDirectory, problem: str, *, needed: bool) -> None:

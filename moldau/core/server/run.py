@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from moldau.core.base.descriptors import allow_many_files
-from moldau.core.base.errors import ConfigError
+from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.base.memory import collect_rarely, keep_freed_memory
 from moldau.core.server import logs
 from moldau.core.server.broker import Broker
@@ -139,7 +139,7 @@ async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
     console.start()
     failed = await _first(stop.wait(), broker.failed.wait())
     if failed:
-        log.error("stopping: the log directory of the metadata is offline, or every one")
+        log.error("stopping: %s", broker.failure)
     else:
         log.info("stopping")
     tell.send(STOPPING, "STATUS=stopping")
@@ -161,18 +161,25 @@ def _keep_note(broker: Broker, report: Callable[[str], None], last: str | None) 
 
 
 async def _started(broker: Broker, stop: asyncio.Event) -> bool:
-    """Whether the start came to its end. One that waits for other nodes ends when it is told to stop."""
+    """Whether the start came to its end. One that waits for other nodes ends when it is told to stop.
+
+    Raises StorageError if the node fails while it waits.
+    """
     starting, stopped = asyncio.ensure_future(broker.start()), asyncio.ensure_future(stop.wait())
-    await asyncio.wait([starting, stopped], return_when=asyncio.FIRST_COMPLETED)
+    failed = asyncio.ensure_future(broker.failed.wait())
+    await asyncio.wait([starting, stopped, failed], return_when=asyncio.FIRST_COMPLETED)
     while not starting.done() and not broker.joining:
         await asyncio.wait([starting], timeout=LOOK_S)
     stopped.cancel()
+    failed.cancel()
     if starting.done():
         starting.result()
         return True
     starting.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await starting
+    if broker.failed.is_set():
+        raise StorageError(broker.failure)
     return False
 
 

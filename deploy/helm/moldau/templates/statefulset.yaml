@@ -79,7 +79,7 @@ spec:
           args:
             - |
               if [ "$KAFKA_NODE_ID" -ge {{ .Values.controllers }} ]; then
-                export KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=CLIENTS://0.0.0.0:9092
+                export KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=CLIENTS://0.0.0.0:9092 MOLDAU_AUTO_FORMAT_ENABLE=true
               fi
               {{- if .Values.external.enabled }}
               {{- $host := .Values.external.host | default "{host}" | replace "{id}" "$KAFKA_NODE_ID" | replace "{host}" "$HOST_IP" }}
@@ -99,6 +99,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: CLUSTER_ID
               value: {{ include "moldau.clusterId" . }}
+            # Controllers with empty volumes would start a new, empty cluster.
+            {{- $format := .Values.storage.format | default "install" }}
+            - name: MOLDAU_AUTO_FORMAT_ENABLE
+              value: {{ or (eq $format "always") (and (eq $format "install") .Release.IsInstall) | quote }}
             - name: KAFKA_PROCESS_ROLES
               value: broker,controller
             - name: KAFKA_CONTROLLER_QUORUM_VOTERS

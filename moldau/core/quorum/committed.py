@@ -1,0 +1,122 @@
+"""What a replica knows to be committed in its metadata log, also after a restart.
+
+Raft lets a follower truncate whatever the leader lacks, because a majority never forgets. Voters that lost their disks
+do forget: they start another log, with the same epochs and offsets. So a follower compares its last committed batch
+with that of each new leader, and never truncates below it.
+
+The file `committed-offset` beside the log holds "OFFSET EPOCH": the end of what was committed, and the epoch of its
+last batch. Crash story: it is replaced as a whole, at most once a second. It is a lower bound, and is ignored if it is
+missing, unreadable or does not match the log.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from moldau.core.protocol.batch import RecordBatch
+from moldau.core.protocol.stored.raft import LeaderChangeMessage
+from moldau.core.quorum.entries import read_entries
+from moldau.core.quorum.raft import LogEnd
+
+if TYPE_CHECKING:
+    from moldau.core.quorum.driver import QuorumDriver
+
+log = logging.getLogger("moldau.quorum")
+
+FILE = "committed-offset"
+WRITE_INTERVAL_MS = 1000
+
+
+class Anchor(NamedTuple):
+    """A committed batch that every rightful leader has. `before`: the log's end without it."""
+
+    before: LogEnd
+    batch: bytes
+
+
+class CommittedOffset:
+    """The highest offset below which this replica's log is known to be committed."""
+
+    def __init__(self, driver: QuorumDriver, directory: str) -> None:
+        self._driver = driver
+        self._path = f"{directory}/{FILE}"
+        self._loaded = 0  # by the file and the log, at the start
+        self._epoch_opened = 0
+        self._written = 0
+        self._writing = False
+
+    @property
+    def offset(self) -> int:
+        return max(self._loaded, self._driver.high_watermark)
+
+    def scan(self, batch: bytes) -> None:
+        """Take in a stored batch, in the log's order. This covers directories without the file, such as backups.
+
+        A leader of several voters appends data only after the batch that opens its epoch is committed.
+        """
+        view = RecordBatch(batch)
+        if not view.is_control:
+            self._loaded = max(self._loaded, self._epoch_opened)
+            return
+        for entry in read_entries(batch):
+            for _, record in entry.control:
+                if isinstance(record, LeaderChangeMessage) and len(record.voters) > 1:
+                    self._epoch_opened = view.next_offset
+                elif isinstance(record, LeaderChangeMessage):
+                    self._epoch_opened = 0
+
+    def load(self) -> None:
+        """Read the file."""
+        own = self._driver.log
+        try:
+            offset, epoch = map(int, self._driver.host.files.read_file(self._path).split())
+        except FileNotFoundError:
+            return
+        except (OSError, ValueError) as error:
+            log.warning("%s is ignored: %s", self._path, error)
+            return
+        if own.start_offset < offset <= own.end_offset and own.leader_epochs.epoch_at(offset - 1) == epoch:
+            self._loaded = max(self._loaded, offset)
+            self._written = offset
+
+    def advanced(self) -> None:
+        """The high watermark moved. A lone voter follows nobody, so it needs no file."""
+        driver = self._driver
+        offset = min(driver.high_watermark, driver.log.synced_offset)
+        if self._writing or driver.retired or driver.raft.alone:
+            return
+        if offset <= max(self._written, driver.log.start_offset):
+            return
+        self._writing = True
+        content = f"{offset} {driver.log.leader_epochs.epoch_at(offset - 1)}\n".encode()
+        write = partial(driver.host.files.write_file, self._path, content)
+        driver.host.worker.submit(write, partial(self._done, offset))
+
+    def _done(self, offset: int, _result: None, error: BaseException | None) -> None:
+        if error is not None:
+            log.warning("%s cannot be written: %s", self._path, error)
+        self._written = offset  # after a failure the next commit tries again
+        self._driver.host.after(WRITE_INTERVAL_MS, self._write_again)
+
+    def _write_again(self) -> None:
+        self._writing = False
+        self.advanced()
+
+    def anchor(self) -> Anchor | None:
+        """The last committed batch; None if only a snapshot has it. Raises CorruptData, OSError."""
+        driver = self._driver
+        own, offset = driver.log, self.offset
+        if not own.start_offset < offset <= own.end_offset:
+            return None
+        batch = next(iter(own.batches(offset - 1, offset)), None)
+        if batch is None:
+            return None
+        base = RecordBatch(batch).base_offset
+        if base > own.start_offset:
+            return Anchor(LogEnd(own.leader_epochs.epoch_at(base - 1), base), bytes(batch))
+        if base == 0:
+            return Anchor(LogEnd(0, 0), bytes(batch))
+        oldest = driver.oldest
+        return Anchor(LogEnd(oldest.epoch, base), bytes(batch)) if oldest and oldest.offset == base else None
