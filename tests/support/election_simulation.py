@@ -87,7 +87,8 @@ class Simulation:
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
         self._keeps_eligible = self._random.random() < 0.5
-        self._config = LogConfig(min_insync_replicas=self._random.choice((1, 2)))
+        durability = "synced" if seed % 4 == 3 else "page-cache"
+        self._config = LogConfig(min_insync_replicas=self._random.choice((1, 2)), durability=durability)
         self._replicas = {id: Replica(id) for id in BROKERS}
         self._image = EMPTY
         self._acknowledged: list[Entry] = []
@@ -191,12 +192,12 @@ class Simulation:
         replica.stopped_cleanly = -1
 
     def _die(self, replica: Replica) -> None:
-        """Kill it. It may lose the end of its log while another in-sync replica lives."""
+        """Kill it. Unless it syncs, it may lose the end of its log while another in-sync replica lives."""
         if not replica.alive:
             return
         self._notice()
         others = [self._replicas[id] for id in self._partition.isr if id != replica.id]
-        if any(other.alive for other in others) and self._random.random() < 0.6:
+        if not self._config.durable and any(other.alive for other in others) and self._random.random() < 0.6:
             del replica.log[self._random.randint(0, len(replica.log)) :]
             self._shorter = replica
         self._stop(replica)
