@@ -120,7 +120,7 @@ def test_what_fails_leaves_nothing(tmp_path: Path, data: list[str], monkeypatch:
     targets = [f"{tmp_path}/x", f"{tmp_path}/y"]
     archive = io.BytesIO()
     back_up(data, TarTarget(archive))
-    for cut in range(1, archive.tell() * 9 // 10, 997):
+    for cut in range(1, len(archive.getvalue().rstrip(b"\0")), 997):  # the zeros at the end are padding
         with pytest.raises(StorageError, match=r"not a whole|not whole|no moldau-backup\.json"):
             restore_stream(io.BytesIO(archive.getvalue()[:cut]), targets, targets[0])
     back_up(data, FolderTarget(f"{tmp_path}/backup"))
