@@ -24,6 +24,7 @@ from moldau.connect.files.severity import (
     WARNING,
     severity_of,
 )
+from moldau.connect.files.times import ISO, Times
 
 __all__ = [
     "CRITICAL",
@@ -46,7 +47,9 @@ _TIME_WITHIN = 160
 _MONTHS = {name: number for number, name in enumerate(b"Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(), 1)}
 
 _ISO = re.compile(rb"20\d\d([-/])\d\d\1\d\d[T _]{1,2}\d\d:\d\d")
-_ISO_ZONE = re.compile(rb"(?::\d\d(?:[.,]\d+)?)?\s?(Z|UTC|GMT|[+-]\d\d:?\d\d)")
+_ISO_REST = re.compile(rb"(?::\d\d(?:[.,]\d+)?)?(.{0,16})", re.DOTALL)
+_ISO_TIME = re.compile(ISO)
+_MAY_SHIFT = re.compile(rb"\s?(?:[Z+-]|[A-Z]{1,3}[TMKZB]\b|[ap]\.?m)")
 _SYSLOG = re.compile(rb"(?:<\d{1,3}>)?(\w{3}) ([ 0-3]?\d) (\d\d):(\d\d):\d\d")
 _ACCESS = re.compile(rb"\[(\d\d/\w{3}/20\d\d:\d\d:\d\d):\d\d ([+-]\d{4})\]")
 _APACHE = re.compile(rb"\[\w{3} (\w{3}) (\d\d) (\d\d):(\d\d):\d\d(?:\.\d+)? (20\d\d)\]")
@@ -70,15 +73,16 @@ def _iso(head: bytes, _arrival_ms: int) -> int | None:
     found = _ISO.search(head)
     if found is None:
         return None
-    zone = _ISO_ZONE.match(head, found.end())
-    return _iso_minute(found[0], zone[1] if zone is not None else None)
+    rest = _ISO_REST.match(head, found.end())
+    return _iso_minute(found[0], rest[1] if rest is not None and _MAY_SHIFT.match(rest[1]) else b"")
 
 
 @lru_cache(4096)
-def _iso_minute(text: bytes, zone: bytes | None) -> int:
-    """20YY-MM-DD, one or two separators, HH:MM."""
-    day = (int(text[:4]), int(text[5:7]), int(text[8:10]))
-    return _minute(datetime(*day, int(text[-5:-3]), int(text[-2:])), zone)
+def _iso_minute(text: bytes, rest: bytes) -> int | None:
+    """20YY-MM-DD HH:MM, and what follows the seconds if that may be a zone or PM."""
+    found = _ISO_TIME.match((text + rest).decode("latin-1"))
+    time_ms = None if found is None else Times(None, lambda: 0).of(**found.groupdict())
+    return None if time_ms is None else time_ms // MINUTE_MS
 
 
 def _syslog(head: bytes, arrival_ms: int) -> int | None:

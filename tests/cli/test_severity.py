@@ -53,6 +53,8 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         (b"Log started: 2025-06-24  14:36:25", "2025-06-24T14:36"),  # apt terminal
         (b"2026-11-24T14:49:01.123456+02:00 host app[1]: hello", "2026-11-24T12:49"),  # journald, rsyslog
         (b"2026-11-24T14:49:01+0200 host app[1]: hello", "2026-11-24T12:49"),
+        (b"2026-11-24 02:49:01 PM x", "2026-11-24T14:49"),
+        (b"2026-11-24 15:49:01 CET x", "2026-11-24T14:49"),
         (b"2026-11-24T14:49:01Z x", "2026-11-24T14:49"),
         (b"2026-11-24 14:49:01,123 INFO moldau.server: ready", "2026-11-24T14:49"),  # Python
         (b"[2026-11-24 14:49:01,123] INFO [KafkaServer id=0] started", "2026-11-24T14:49"),

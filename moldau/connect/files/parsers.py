@@ -5,6 +5,8 @@ Such a field is the time, the severity or the message if it is called so in one 
 
 from __future__ import annotations
 
+import json
+import math
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -12,7 +14,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.files.parsed import Parse, Parsed
-from moldau.connect.files.severity import severity_called
+from moldau.connect.files.severity import severity_called, without_colours
 from moldau.connect.files.syslog import Syslog
 from moldau.connect.files.times import CTIME, ISO, Times
 from moldau.connect.files.web_logs import WebLogs
@@ -24,7 +26,9 @@ _MESSAGES = ("message", "msg", "event", "text")
 _PAIR = re.compile(r'([^\s="]+)(?:=("(?:[^"\\]|\\.)*"|\S*))?')
 _ESCAPED = re.compile(r"\\.", re.DOTALL)
 _IS_LOGFMT = re.compile(r"\s*[\w.@/-]+=")
-_TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?[\s,|:-]*(?P<message>.*)", re.DOTALL)
+_TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]|-(?!\w))*(?P<message>.*)", re.DOTALL)
+
+_LONGEST_PREFIX = 256
 
 NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog", "regex")
 
@@ -40,7 +44,8 @@ class Parsers:
     def get(self, name: str, pattern: str | None = None) -> Parse:
         """The parser with one of NAMES. `pattern` is the expression of `regex`. Raises re.error."""
         if name == "regex":
-            return self._expression(re.compile(pattern or "", re.DOTALL))
+            own = self._expression(re.compile(pattern or "", re.DOTALL))
+            return lambda line: own(without_colours(line)) or own(line) if "\x1b" in line else own(line)
         parsers: Mapping[str, Parse] = {
             "auto": self._auto,
             "json": self._json,
@@ -49,7 +54,8 @@ class Parsers:
             "apache": self._web.apache,
             "syslog": self._syslog.parse,
         }
-        return parsers[name]
+        parse = parsers[name]
+        return lambda line: parse(without_colours(line) if "\x1b" in line else line)
 
     def _auto(self, line: str) -> Parsed | None:
         """Whichever fits, else a line that begins with its time."""
@@ -58,7 +64,7 @@ class Parsers:
         if _IS_LOGFMT.match(line):
             return self._logfmt(line)
         found = self._syslog.parse(line)
-        if found is not None and found.fields["app"] is not None and severity_called(found.fields["host"]) is None:
+        if found is not None and _is_surely_syslog(found, line):
             return found
         return self._web.apache(line) or self._web.nginx(line) or self._timed(line)
 
@@ -68,14 +74,15 @@ class Parsers:
             return None
         parts = {name.removeprefix("c_"): text for name, text in found.groupdict().items() if text is not None}
         message = parts.pop("message")
-        return Parsed(self._times.of(**parts), None, message, {})
+        timestamp = self._times.of(**parts)
+        return None if timestamp is None else Parsed(timestamp, None, message, {})
 
     def _json(self, line: str) -> Parsed | None:
         try:
             fields = _decoded(line)
-        except msgspec.DecodeError:
+            return self._named(_flat(fields), line) if isinstance(fields, dict) else None
+        except (ValueError, RecursionError, msgspec.DecodeError):
             return None
-        return self._named(_flat(fields), line) if isinstance(fields, dict) else None
 
     def _logfmt(self, line: str) -> Parsed | None:
         if not _IS_LOGFMT.match(line):
@@ -104,10 +111,20 @@ class Parsers:
         return Parsed(timestamp, severity, line if message is None else fields.pop(message), fields)
 
 
+def _is_surely_syslog(found: Parsed, line: str) -> bool:
+    """Other programs also write a time, and then a word with a colon."""
+    host, app = found.fields["host"], found.fields["app"]
+    if app is None or severity_called(host) is not None or (host is None and severity_called(app) is not None):
+        return False
+    return host is not None or found.fields["pid"] is not None or not line[0].isdigit()
+
+
 def _flat(fields: dict[str, Any], before: str = "") -> dict[str, Any]:
     """{"http": {"status": 200}} -> {"http.status": 200}, as Kafka Connect's Flatten does it. Lists stay."""
     if not before and dict not in map(type, fields.values()):
         return fields
+    if len(before) > _LONGEST_PREFIX:  # it would be repeated in the name of each field
+        return {before[:-1]: fields}
     found: dict[str, Any] = {}
     for name, value in fields.items():
         if isinstance(value, dict):
@@ -122,7 +139,7 @@ def _unquoted(text: str) -> str:
         return text
     try:
         return str(_decoded(text))
-    except msgspec.DecodeError:
+    except (ValueError, msgspec.DecodeError):
         return text[1:-1]
 
 
@@ -131,6 +148,10 @@ def _decoded(text: str) -> Any:
     try:
         return msgspec.json.decode(text)
     except msgspec.DecodeError:
-        if r"\x" not in text:
+        if r"\x" not in text and "NaN" not in text and "Infinity" not in text:
             raise
-    return msgspec.json.decode(_ESCAPED.sub(lambda found: r"\\x" if found[0] == r"\x" else found[0], text))
+    text = _ESCAPED.sub(lambda found: r"\\x" if found[0] == r"\x" else found[0], text)
+    # JSON has no numbers for NaN and Infinity, so they stay text instead of becoming null.
+    value = json.loads(text, parse_constant=str, parse_float=lambda n: float(n) if math.isfinite(float(n)) else n)
+    msgspec.json.encode(value)  # raises ValueError for half a surrogate pair, which no record could carry
+    return value

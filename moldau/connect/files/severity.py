@@ -1,8 +1,8 @@
 """How bad a line of a log says that it is. Pure, for any common format.
 
-A severity comes from, in this order: a syslog priority (<11>), the status of an access log, a field named
-level, a level word ("ERROR", "[error]", "error:"), prose ("failed"). A few microseconds a line, so: literal
-prefixes, anchors and dictionaries, no search with alternatives.
+A severity comes from, in this order: a syslog priority (<11>), a level word before the message ("ERROR", "[error]",
+"error:"), a field named level, the status of an access log, prose ("failed"). A few microseconds a line, so: literal
+prefixes, anchors and dictionaries.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ _PRIORITY = re.compile(rb"<(\d{1,3})>")
 _BY_PRIORITY = (CRITICAL, CRITICAL, CRITICAL, ERROR, WARNING, INFO, INFO, DEBUG)
 _STATUS = re.compile(rb'" ([1-5])\d\d (?:\d+|-)')
 _BY_STATUS = {b"5": ERROR, b"4": WARNING}
-_FIELD = re.compile(rb"level\"?\s?[=:]\s?\"?(\w+)", re.IGNORECASE)
+_FIELD = re.compile(rb"(?<![a-z_-])(?:log[_.-]?)?level(?:name)?(?:\"\s?:\s?|=)\"?(\w+)", re.IGNORECASE)
+_COLOUR = re.compile(r"\x1b\[[0-9;:]*[mK]")
+_COLOUR_BYTES = re.compile(_COLOUR.pattern.encode())
 _GLOG = {b"I": INFO, b"W": WARNING, b"E": ERROR, b"F": CRITICAL}
 
 _LEVELS = {
@@ -48,6 +50,10 @@ _PROSE = {
     b"denied": WARNING,
 }
 _AROUND = b"[](){}<>|:,;.\"'=*"
+_BRACKETS = b"[](){}<>:*"
+_UNMISTAKABLE = frozenset(b"critical fatal error warn warning info notice debug".split())
+_CALENDAR = frozenset(b"Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec Mon Tue Wed Thu Fri Sat Sun".split())
+_NONE = frozenset(b"0 no not zero without".split())
 _ANY = frozenset(spelled for word in (*_LEVELS, *_PROSE) for spelled in (word, word.capitalize(), word.upper()))
 _SEPARATED = bytes.maketrans(_AROUND, b" " * len(_AROUND))
 
@@ -56,33 +62,56 @@ def severity_of(line: bytes) -> str:
     """One of SEVERITIES; `plain` when the line does not say."""
     if line[:1] == b"<" and (priority := _PRIORITY.match(line)) is not None:
         return _BY_PRIORITY[int(priority[1]) & 7]
-    if (status := _STATUS.search(line)) is not None:
-        return _BY_STATUS.get(status[1], INFO)
+    if b"\x1b" in line:
+        line = _COLOUR_BYTES.sub(b"", line)
     head = line[:_LEVEL_WITHIN]
-    if head[:1] in _GLOG and head[1:5].isdigit():
+    if head[:1] in _GLOG and head[1:5].isdigit() and head[5:6] == b" ":
         return _GLOG[head[:1]]
+    # Most lines hold none of the words, and this finds out at a fifth of the cost.
+    tokens = [] if _ANY.isdisjoint(head.translate(_SEPARATED).split()) else head.split()
+    if tokens and (level := _leading_level(tokens)) is not None:
+        return level
     if b"evel" in head or b"EVEL" in head:
         field = _FIELD.search(head)
         if field is not None and (level := _LEVELS.get(field[1].lower())) is not None:
             return level
-    # Most lines hold none of the words, and this finds out at a fifth of the cost.
-    return PLAIN if _ANY.isdisjoint(head.translate(_SEPARATED).split()) else _by_words(head)
+    if (status := _STATUS.search(line)) is not None:
+        return _BY_STATUS.get(status[1], INFO)
+    return _by_prose(tokens)
 
 
-def _by_words(head: bytes) -> str:
-    prose = PLAIN
-    for token in head.split():
-        word = token.strip(_AROUND)
-        if b":" in word:
-            # WARNING:root:text, [core:error]
-            first, _, last = word.partition(b":")
-            word = first if first.lower() in _LEVELS else last
-        lowered = word.lower()
-        if lowered in _LEVELS and (word.isupper() or word != token):
-            return _LEVELS[lowered]
-        if prose is PLAIN and lowered in _PROSE:
-            prose = _PROSE[lowered]
-    return prose
+def without_colours(line: str) -> str:
+    """The line without a terminal's colour codes."""
+    return _COLOUR.sub("", line)
+
+
+def _leading_level(tokens: list[bytes]) -> str | None:
+    """A level among the fields before the message, which is taken to begin with two ordinary words in a row."""
+    words = in_a_row = 0
+    for token in tokens:
+        if b'"' in token or b"=" in token or in_a_row == 2:
+            return None
+        for part in token.split(b"|") if b"|" in token else (token,):
+            word = part.strip(_BRACKETS + b",")
+            is_marked = word.isupper() or part.strip(_BRACKETS) != part or part != token
+            if b":" in word:  # WARNING:root:text, [core:error]
+                first, _, last = word.partition(b":")
+                word = first if first.lower() in _LEVELS else last
+            lowered = word.lower()
+            if lowered in _LEVELS and (is_marked or (not words and lowered in _UNMISTAKABLE)):
+                return _LEVELS[lowered]
+        is_word = token.isalpha() and not token.isupper() and token not in _CALENDAR
+        words, in_a_row = words + is_word, in_a_row + 1 if is_word else 0
+    return None
+
+
+def _by_prose(tokens: list[bytes]) -> str:
+    words = [token.strip(_BRACKETS + b",;.!").lower() for token in tokens]
+    for number, word in enumerate(words):
+        is_none = (number and words[number - 1] in _NONE) or words[number + 1 : number + 2] in ([b"0"], [b"none"])
+        if word in _PROSE and not is_none:
+            return _PROSE[word]
+    return PLAIN
 
 
 # What programs call their levels in fields of their own: journald and GELF as in syslog, pino and bunyan in tens.

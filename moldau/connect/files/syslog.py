@@ -7,7 +7,7 @@ from typing import Any
 
 from moldau.connect.files.parsed import Parsed
 from moldau.connect.files.severity import severity_of_priority
-from moldau.connect.files.times import Times
+from moldau.connect.files.times import NAMED_ZONES, Times
 
 _ELEMENT = r'\[(?:[^"\]]|"(?:[^"\\]|\\.)*")*\]'
 _RFC_5424 = re.compile(
@@ -15,7 +15,9 @@ _RFC_5424 = re.compile(
 )
 _PARAMETER = re.compile(r'\[(\S+?)(?=[ \]])|([^\s="\]]+)="((?:[^"\\]|\\.)*)"')
 _RFC_3164 = re.compile(
-    r"(?:<(\d{1,3})>)?(\w{3} [ \d]\d \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) (\S+) "
+    r"(?:<(\d{1,3})>)?(\w{3} [ \d]\d \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) "
+    r"(?!std(?:out|err) [FP](?: |$)|(?:[AP]M|(?:19|20)\d\d) )"
+    r"(?:([\w.:%@/-]*[\w-]|\(none\)) )?"
     r"(?:([^\s\[:]+)(?:\[([^\]]*)\])?: ?)?(.*)",
     re.DOTALL,
 )
@@ -35,7 +37,7 @@ class Syslog:
             return self._rfc_5424(line)
         priority, time, host, app, pid, text = found.groups()
         timestamp = self._time(time)
-        if timestamp is None:
+        if timestamp is None or (host is None and app is None) or host in NAMED_ZONES:
             return None
         fields: dict[str, Any] = {"host": host, "app": app, "pid": pid}
         return Parsed(timestamp, _severity(priority, fields), text, fields)

@@ -17,13 +17,33 @@ from functools import lru_cache
 _DAY_MS = 86_400_000
 _MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
 _MONTHS = {name: number for number, name in enumerate(_MONTH_NAMES.split(), 1)}
-_CLOCK = r"(?P<clock>\d\d:\d\d)(?::(?P<second>\d\d)(?:[.,](?P<fraction>\d{1,9}))?)?"
-_ZONE = r"(?:\s?(?P<zone>Z|UTC|GMT|[+-]\d\d(?::?\d\d)?))?"
+# Abbreviations in minutes east of UTC. None: it has several meanings, so only the configured zone can settle it.
+NAMED_ZONES: dict[str, int | None] = {
+    name: minutes
+    for minutes, names in {
+        0: "Z UT UTC GMT WET", 60: "CET MET MEZ WEST WAT", 120: "CEST MEST MESZ EET SAST CAT", 180: "EEST MSK EAT IDT",
+        300: "PKT", 420: "WIB ICT", 480: "HKT SGT AWST", 540: "JST KST", 570: "ACST", 600: "AEST", 630: "ACDT",
+        660: "AEDT", 720: "NZST", 780: "NZDT", -150: "NDT", -180: "ADT BRT", -210: "NST", -240: "EDT", -300: "EST",
+        -360: "MDT", -420: "MST PDT", -480: "PST AKDT", -540: "AKST", -600: "HST", None: "CST CDT IST BST AST GST SST",
+    }.items()
+    for name in names.split()
+}  # fmt: skip
+_CLOCK = (
+    r"(?P<clock>\d\d?:\d\d)(?::(?P<second>[0-5]\d|60)(?:[.,](?P<fraction>\d++))?+)?+(?!:?\d)"
+    r"(?:\s?(?P<half>[AP]M|[ap]m|[ap]\.m\.)(?![\w-]))?"
+)
+_OFFSET = r"[+-](?:0\d|1[0-4]):?(?:00|15|30|45)"
+# After a space, "-15" is more likely the start of the message, unless nothing or PostgreSQL's "[pid]" follows.
+_ZONE = (
+    rf"(?:\s?(?P<zone>(?<!\s)[+-]\d\d(?::?\d\d)?|{_OFFSET}|[+-]\d\d(?=$|\]| \[)"
+    rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{'|'.join(NAMED_ZONES)})(?!\w))?"
+)
 
 # Each with the parts of a day, and the clock: what stands in the minute is looked up, and only the rest is added.
 ISO = rf"(?P<day>\d{{4}}[-/]\d\d[-/]\d\d)[T _]{{1,2}}{_CLOCK}{_ZONE}"
 ACCESS = rf"(?P<day>\d\d/[A-Z][a-z]{{2}}/\d{{4}}):{_CLOCK}{_ZONE}"
-CTIME = rf"(?:[A-Z][a-z]{{2}} )?(?P<day>[A-Z][a-z]{{2}} [ \d]?\d) {_CLOCK}(?: (?P<year>\d{{4}}))?"
+_YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
+CTIME = rf"(?:[A-Z][a-z]{{2}} )?(?P<day>[A-Z][a-z]{{2}} [ \d]?\d) {_CLOCK}{_ZONE}{_YEAR}"
 _FORMATS = tuple(map(re.compile, (ISO, ACCESS, CTIME)))
 _EPOCH = re.compile(r"(\d{9,10})(?:\.(\d{1,9}))?|(\d{12,13})|(\d{15,16})|(\d{18,19})")
 
@@ -59,26 +79,29 @@ class Times:
         fraction: str | None = None,
         zone: str | None = None,
         year: str | None = None,
+        half: str | None = None,
     ) -> int | None:
         """The time of these parts, as the formats above have them; None if there is none: 2026-13-45."""
         try:
+            if half is not None and int(clock[:-3]) <= 12:
+                clock = f"{int(clock[:-3]) % 12 + (12 if half[0] in 'Pp' else 0)}{clock[-3:]}"
             if year is not None or not day[0].isalpha():
                 minute = self._minute(day, clock, zone, year)
             else:
-                minute = self._latest(day, clock)
+                minute = self._latest(day, clock, zone)
         except (ValueError, KeyError, OverflowError):
             return None
         return minute + int(second or 0) * 1000 + (int(fraction[:3].ljust(3, "0")) if fraction else 0)
 
-    def _latest(self, day: str, clock: str) -> int:
+    def _latest(self, day: str, clock: str, zone: str | None) -> int:
         """With a day of grace for clocks that differ."""
         now_ms = self._now_ms()
         year = self._year((now_ms + _DAY_MS) // _DAY_MS)
         try:
-            found = self._minute(day, clock, None, str(year))
+            found = self._minute(day, clock, zone, str(year))
         except ValueError:  # 29 February
             found = now_ms + 2 * _DAY_MS
-        return found if found <= now_ms + _DAY_MS else self._minute(day, clock, None, str(year - 1))
+        return found if found <= now_ms + _DAY_MS else self._minute(day, clock, zone, str(year - 1))
 
     def _minute_of(self, day: str, clock: str, zone: str | None, year: str | None) -> int:
         if year is not None:
@@ -87,16 +110,25 @@ class Times:
             date = int(day[7:]), _MONTHS[day[3:6]], int(day[:2])
         else:
             date = int(day[:4]), int(day[5:7]), int(day[8:])
-        moment = datetime(*date, int(clock[:2]), int(clock[3:]), tzinfo=self._zone if zone is None else _zone(zone))
-        return int(moment.timestamp()) * 1000
+        moment = datetime(*date, int(clock[:-3]), int(clock[-2:]), tzinfo=self._zone)
+        return int((moment if zone is None else _in_zone(moment, zone)).timestamp()) * 1000
 
 
-def _zone(text: str) -> tzinfo:
-    if text in ("Z", "UTC", "GMT"):
-        return UTC
-    digits = text[1:].replace(":", "").ljust(4, "0")
-    offset = timedelta(hours=int(digits[:2]), minutes=int(digits[2:]))
-    return timezone(-offset if text[0] == "-" else offset)
+def _in_zone(moment: datetime, zone: str) -> datetime:
+    """Raises ValueError for an ambiguous abbreviation that is not the configured zone's."""
+    if zone in NAMED_ZONES:
+        for each in (moment, moment.replace(fold=1)):
+            if zone == (each if each.tzinfo else each.astimezone()).tzname():
+                return each
+        minutes = NAMED_ZONES[zone]
+        if minutes is None:
+            raise ValueError(zone)
+    else:
+        offset = zone.lstrip("UTCGM")
+        digits = offset[1:].replace(":", "")
+        minutes = int(digits) * 60 if len(digits) <= 2 else int(digits[:-2]) * 60 + int(digits[-2:])
+        minutes *= -1 if offset[0] == "-" else 1
+    return moment.replace(tzinfo=timezone(timedelta(minutes=minutes)))
 
 
 def _epoch(text: str) -> int | None:

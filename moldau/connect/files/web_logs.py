@@ -12,7 +12,8 @@ from moldau.connect.files.times import Times
 # [^ ] and [^"] are several times as fast as \S and sets of two characters.
 _QUOTED = r'"([^"]*(?:(?<=\\)"[^"]*)*)"'
 _ACCESS = re.compile(
-    r"(?:([^ :]+:\d+) )?([^ ]+) [^ ]+ ([^ ]+|[^\[]+?) \[(\d\d/\w{3}/\d{4}):(\d\d:\d\d):(\d\d) ([+-]\d{4})\] "
+    r"(?:([^ :]+:\d+) )?([\w.:%\[\]-]++)((?:, ?[\w.:%\[\]-]++)*) (?:- (?!- )([^\[]+?)|[\w-]++ ([^ ]+)) "
+    r"\[(\d\d/\w{3}/\d{4}):(\d\d:\d\d):(\d\d) ([+-]\d{4})\] "
     rf"{_QUOTED} (\d{{3}}) (\d+|-)(?: {_QUOTED} {_QUOTED})?(?: (.+))?",
     re.DOTALL,
 )
@@ -45,7 +46,12 @@ class WebLogs:
         found = _ACCESS.fullmatch(line.rstrip())
         if found is None:
             return None
-        host, client, user, day, clock, second, zone, request, status, size, referrer, agent, rest = found.groups()
+        groups = found.groups()
+        host, client, proxies, name, word, day, clock, second, zone, request, status, size = groups[:12]
+        referrer, agent, rest = groups[12:]
+        user = name or word
+        if user.endswith(" -") or (client[4:5] == "-" and client[10:11] == "T" and client[:4].isdigit()):
+            return None  # the line has a prefix, such as a container runtime's
         method, _, path = request.partition(" ")
         path, _, protocol = path.rpartition(" ") if " HTTP/" in path else (path, "", "")
         fields: dict[str, Any] = {
@@ -61,6 +67,8 @@ class WebLogs:
         }
         if host is not None:
             fields["host"] = host
+        if proxies:
+            fields["proxies"] = proxies.lstrip(", ")
         if rest is not None:
             fields["rest"] = rest
         return Parsed(self._time(day, clock, second, None, zone), severity_of_status(status), request, fields)

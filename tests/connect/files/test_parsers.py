@@ -192,3 +192,28 @@ def test_what_is_of_no_format(name: str, line: str) -> None:
 @given(name=st.sampled_from([name for name in NAMES if name != "regex"]), line=st.text(' <>[]{}"=:1aN/+-', max_size=60))
 def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
     parsed(name, line)
+
+
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        ("2026-11-24 14:49:01 Zebra up", {"timestamp": AT, "message": "Zebra up"}),
+        ("2026-11-24 14:49:01 -12 left", {"timestamp": AT, "message": "-12 left"}),
+        ("2026-11-24 15:49:01 CET up", {"timestamp": AT, "message": "up"}),
+        ("2026-11-24 2:49:01 PM up", {"timestamp": AT, "message": "up"}),
+        ("Tue Nov 24 09:49:01 EST 2026 up", {"timestamp": AT, "message": "up"}),
+        ("2026-11-24 14:49:01 IST up", None),
+        ("Nov 24 14:49:01 sshd[7]: up", {"host": None, "app": "sshd", "pid": "7"}),
+        (ACCESS.replace(" ", ", 192.0.2.2 ", 1), {"client": "192.0.2.1", "proxies": "192.0.2.2", "user": "ann"}),
+        (f"2026-11-24T14:49:01Z stdout F {ACCESS}", {"timestamp": AT, "client": None}),
+        (f"web-1 | {ACCESS}", None),
+        ("2026-11-24 14:49:01 info retry failed, level=error", {"severity": "info"}),
+        ("2026-11-24 14:49:01 switched mode to DEBUG with 0 errors", {"severity": "plain"}),
+        ("\x1b[2m2026-11-24T14:49:01Z\x1b[0m \x1b[33mWARN\x1b[0m up", {"timestamp": AT, "severity": "warning"}),
+        ('{"msg":"up","loss":NaN,"best":-Infinity}', {"message": "up", "loss": "NaN", "best": "-Infinity"}),
+        pytest.param('{"a":' * 20_000, None, id="deep"),
+    ],
+)
+def test_fields_are_right_or_the_line_is_unparsed(line: str, fields: dict[str, Any] | None) -> None:
+    found = parsed("auto", line)
+    assert (found and {name: found.get(name) for name in fields or found}) == fields
