@@ -140,8 +140,9 @@ def _started(
     from moldau.cli.child import LOG_NAME, make_data_dir
     from moldau.cli.pipeline import Pipeline
     from moldau.client.config import Connection
-    from moldau.connect.files.follower import Follower
+    from moldau.connect.files.follower import MOST_FILES, Follower
     from moldau.connect.files.log_files import OsLogFiles
+    from moldau.core.base.descriptors import soft_limit
 
     began_s = time.monotonic()
     make_data_dir(data_dir)
@@ -152,7 +153,10 @@ def _started(
     if not paths:
         folders = [DEFAULT_FOLDER]
         named = [str(data_dir / LOG_NAME)] if broker is not None else []
-    follower = Follower(OsLogFiles(), named, folders, pipeline.positions, once=once, without=[f"{data_dir}/"])
+    most_files = min(MOST_FILES, soft_limit() // 4)
+    follower = Follower(
+        OsLogFiles(), named, folders, pipeline.positions, once=once, without=[f"{data_dir}/"], most_files=most_files
+    )
     pipeline.start()
     return Run(address, data_dir, follower, pipeline, broker, began_s, activation())
 

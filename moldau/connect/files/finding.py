@@ -6,10 +6,8 @@ import os
 from collections.abc import Iterator, Sequence
 
 from moldau.connect.files.families import family_of
-from moldau.connect.files.log_files import COMPRESSED_NAMES, LogFiles, Stat
-from moldau.connect.files.patterns import matches
-
-_DEEPEST = 8
+from moldau.connect.files.log_files import COMPRESSED_NAMES, LogFiles, Stat, is_folder
+from moldau.connect.files.patterns import DEEPEST, TOO_DEEP, fits, matches
 
 
 class Finder:
@@ -22,17 +20,14 @@ class Finder:
         folders: Sequence[str],
         patterns: Sequence[str],
         without: Sequence[str],
-        most: int,
         left_out: dict[str, str],
     ) -> None:
         self.named = list(named)
-        self.too_many: set[str] = set()
         self.left_out = left_out
         self._files = files
         self._folders = list(folders)
         self._patterns = list(patterns)
         self._without = tuple(without)
-        self._most = most
         self._is_first = True
 
     def find(self) -> Iterator[tuple[str, Stat]]:
@@ -42,17 +37,24 @@ class Finder:
             yield from self._regular(path)
         walked = [path for folder in self._folders for path in self._walk(folder, 0)]
         for pattern in self._patterns:
-            fitting = [path for path in matches(self._files, pattern) if not path.startswith(self._without)]
+            found = matches(self._files, pattern, self.left_out)
+            fitting = [path for path in found if not path.startswith(self._without)]
             if self._is_first and not fitting:
                 self.left_out[pattern] = "no file fits it"
             walked += fitting
         walked.sort(key=lambda path: (family_of(path), len(path), path))
-        self.too_many = set(walked[self._most :])
-        for path in self.too_many:
-            self.left_out[path] = f"more than {self._most} files"
-        for path in walked[: self._most]:
+        for path in walked:
             yield from self._regular(path)
         self._is_first = False
+
+    def awaits(self, path: str) -> bool:
+        """Whether there is no such file, but one would probably be followed."""
+        try:
+            self._files.stat(path)
+        except OSError:
+            in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self._folders))
+            return path in self.named or in_folder or any(fits(pattern, path) for pattern in self._patterns)
+        return False
 
     def forget_gone(self) -> None:
         """Keep no reasons for files that are gone, but for those that somebody named."""
@@ -75,18 +77,24 @@ class Finder:
                 continue
             try:
                 kind = self._files.stat(path).kind
-            except OSError:
+            except OSError as error:
+                if not isinstance(error, FileNotFoundError):
+                    self.left_out[path] = error.strerror or "unreadable"
                 continue
             if kind == "file":
                 yield path
-            elif kind == "directory" and depth < _DEEPEST:
+            elif kind == "directory" and depth < DEEPEST:
                 yield from self._walk(path, depth + 1)
+            elif kind == "directory":
+                self.left_out[path] = TOO_DEEP
+            elif is_folder(self._files, path):
+                self.left_out[path] = "a link to a folder: name it to have it read"
 
     def _regular(self, path: str) -> Iterator[tuple[str, Stat]]:
         try:
             found = self._files.stat(path)
         except OSError as error:
-            if self._is_first:
+            if self._is_first or not isinstance(error, FileNotFoundError):
                 self.left_out[path] = error.strerror or "unreadable"
             return
         if found.kind != "file":

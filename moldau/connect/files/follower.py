@@ -1,38 +1,34 @@
-r"""Following text files that grow and rotate, so that every line comes out once. Pure: files and time are arguments.
+r"""Following text files that grow and rotate, so that every line comes out once. Files and time are arguments.
 
-A **generation** is one file's content from its first byte on: a rename does not end it, a truncation does.
-Its name is `device-inode-headlength-headcrc`, fixed when its first line is read. Every line is handed out
-with the generation and the bytes [start, end) it takes up, end behind its newline; whoever writes lines down
-with that (`position_header`) can tell a new follower where to go on (`position_of`).
+Every line is returned with its generation (see `generations`) and the bytes [start, end) that it takes up. A caller
+that stores these (`position_header`) can tell a new follower where to continue (`position_of`).
 
-Crash story: nothing is kept but what was written down. A new follower finds each generation again, by inode
-or by name, and trusts it only if the head and the last line are still where they were. So:
+Crash story: nothing is kept but those positions. A new follower finds each generation again and trusts a file only if
+the head and the last line are still where they were. A running follower uses the same search (`rotations`), so a file
+needs no open descriptor while it is idle.
 
     renamed               same inode: read on; the old name is a new generation, from its first byte
-    copied and truncated  the rest is read from the copy beside it, found by content
+    copied and truncated  the rest is read from the copy, which is found by its content
     shorter, or other     a new generation, from its first byte
-    rotated while away    rests and whole generations are found beside the file: app.log.1, app.log-20261124,
-                          and app.log.2.gz, which is known again by its content
 
-Rotated names beside a file (its **family**) are one file's history and share its key. A last line without its newline
-is handed out once its file lay still for a minute, with `once` as soon as nothing else is left to read. If it goes on
-later, its rest is a line of its own, and so are the pieces of a line longer than LONGEST; a newline that follows such a
-piece ends it and is no empty line.
+A file's rotations share its key and are read oldest first. Among different files the newest goes first.
+A last line without its newline is returned once its file has been idle for a minute, with `once` as soon as nothing
+else is left to read. If it continues later, its rest is a line of its own, and so are the pieces of a line longer than
+LONGEST; a newline that follows such a piece ends it and is not an empty line.
 """
 
 from __future__ import annotations
 
 import os
-import zlib
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from moldau.connect.files.families import age_of, age_order, family_of
+from moldau.connect.files.families import family_of, is_dated, oldest_first, without_numbers
 from moldau.connect.files.finding import Finder
-from moldau.connect.files.gzipped import GZIP, LENGTH_MODULUS, Unzipped, glance
-from moldau.connect.files.log_files import COMPRESSED_NAMES, UTF_16, FileId, LogFiles, OsLogFiles, Stat, unreadable
+from moldau.connect.files.generations import HEAD, Generations
+from moldau.connect.files.gzipped import GZIP, Unzipped
+from moldau.connect.files.listings import Listings
+from moldau.connect.files.log_files import LOOKED_AT, UTF_16, FileId, LogFiles, OsLogFiles, Stat, unreadable
 from moldau.connect.files.positions import (
-    CHECKED,
     HEADER,
     Block,
     Chunk,
@@ -42,6 +38,8 @@ from moldau.connect.files.positions import (
     position_of,
     whole_characters,
 )
+from moldau.connect.files.rotations import Search, Sources, claim_copies
+from moldau.connect.files.trackers import Tracker, Trackers, opened
 
 # Names of the two modules above that are looked for here, too.
 __all__ = [
@@ -58,49 +56,26 @@ __all__ = [
 
 LONGEST = 1 << 19
 _PIECE = 1 << 17  # read at once, unless a line is longer: what fits into a processor's cache is split twice as fast
-_HEAD = 1024
-_SHORTEST_HEAD = 128
+_ROUND = 1 << 24  # bytes that one call returns, roughly, however many files have more
 _STILL_MS = 60_000
-MOST_FILES = 500
-# Generations of one family that are remembered; more rotated files than that beside each other are read again.
-MOST_GENERATIONS = 200
+MOST_FILES = 500  # that are open at once
+MOST_GENERATIONS = 200  # that are remembered for one key
 
 # While some files have more, all others are looked at again after so many bytes for each of them: a look at a file
 # takes about as long as reading that much, and there may be thousands.
 _READ_PER_LOOK = 1 << 13
 
-# A family without any file is forgotten after so long: where each container or each day has its own names, there would
+# A key without any file is forgotten after so long: where each container or each day has its own names, there would
 # be more positions for ever. A folder that comes back sooner, such as one on another machine, is not read again.
 _GONE_MS = 7 * 24 * 3_600_000
 _LOOK_FOR_GONE_MS = 3_600_000
 
-# How soon a compressed file is looked at again that was not complete.
+# How soon a search is repeated that met an incomplete compressed file.
 _INCOMPLETE_MS = 1_000
 
 
-@dataclass(slots=True, eq=False)
-class _Tracker:
-    """One open file. `path` is None once it has none of the names we follow."""
-
-    handle: int
-    id: FileId
-    key: str
-    path: str | None
-    family: str
-    generation: str | None
-    position: Position | None
-    offset: int
-    line_ended: bool  # whether `offset` lies behind the end of a line, not behind a piece of one
-    limit: int | None
-    encoding: str
-    has_more: bool  # whether the last piece was not all of it
-    checked: tuple[int, int]
-    active_ms: int
-    age: float  # grows from the oldest file of a family to the newest
-
-
 class Follower:
-    """Follow `named` files, those that `patterns` mean, and every text file in `folders`.
+    """Follow `named` files, those that `patterns` match, and every text file in `folders`.
 
     `positions`: where others left off, by generation. With `once` it reads what is there at the first poll and no
     further. Without an `encoding`, lines are bytes, and files in UTF-16 are left out.
@@ -119,28 +94,33 @@ class Follower:
         most_files: int = MOST_FILES,
         encoding: str | None = None,
     ) -> None:
-        self.left_out: dict[str, str] = {}
-        self.forgotten: list[tuple[str, str]] = []  # (key, generation) of positions that are of no more use
+        self.left_out: dict[str, str] = {}  # what is not read, and why
         self._files = Unzipped(files)
         self._plain_files = files
-        self._finder = Finder(files, named, folders, patterns, without, most_files, self.left_out)
+        self._finder = Finder(files, named, folders, patterns, without, self.left_out)
+        self._without = tuple(without)
         self._encoding = encoding
         self._once = once
-        self._open: dict[FileId, _Tracker] = {}
-        self._open_families: dict[str, dict[FileId, _Tracker]] = {}
-        self._ignored: dict[FileId, tuple[str, int]] = {}
-        self._positions: dict[str, Position] = {}
-        self._families: dict[str, dict[str, None]] = {}
-        self._inodes: dict[str, dict[str, None]] = {}  # the names of generations by how they begin
-        self._read_gzips: dict[FileId, int] = {}  # those that have nothing new
-        self._look_again_ms: dict[str, int] = {}  # when, by family
-        self._gone: dict[str, int] = {}  # families without a file, and since when
+        self._generations = Generations(self._files, MOST_GENERATIONS)
+        self._positions = self._generations.positions
+        self.forgotten = self._generations.forgotten  # (key, generation) of positions that are of no more use
+        self._trackers = Trackers(self._files, most_files)
+        self._open = self._trackers.by_id
+        self._sources = Sources(files, self._files, self._generations, self._trackers, self._track, self.left_out)
+        self._matched: dict[str, Stat] = {}  # the configured paths that exist
+        self._ignored: dict[FileId, tuple[str, int]] = {}  # files that are not text, with their path and size
+        self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
+        self._search_ms: dict[str, int] = {}  # when to search for rotations again, by key
+        self._gone: dict[str, int] = {}  # keys without a file, and since when
         self._look_for_gone_ms = 0
+        self._now_ms = 0
         self._polled_ms: int | None = None
-        self._behind: list[_Tracker] = []  # files that have more, or wait for older ones that have; the oldest first
+        self._moved = False  # whether a file was not where or what it had been
+        self._behind: list[Tracker] = []  # files that have more, or wait for older ones that have; in reading order
+        self._groups: dict[FileId, str] = {}  # of those: which are one file's rotations
         self._read_since_look = 0  # bytes
-        for generation, position in positions.items():
-            self._remember(generation, position)
+        for generation, position in sorted(positions.items(), key=lambda item: item[1].seen_ms):
+            self._generations.remember(generation, position)
 
     def poll(self, now_ms: int) -> list[Chunk]:
         """The lines that are new, a piece of each file at once; nothing once all is handed out."""
@@ -148,17 +128,18 @@ class Follower:
 
     def read(self, now_ms: int) -> list[Block]:
         """What `poll` gives, as it stands in the files."""
-        if self._reads_on(now_ms) and (blocks := self._read_each(self._behind, now_ms)):
+        self._now_ms = now_ms
+        if self._reads_on() and (blocks := self._read_each(self._behind)):
             return blocks
-        if not self._once or self._polled_ms is None:
-            self._reconcile(now_ms)
-        self._polled_ms = now_ms
-        self._read_since_look = 0
-        blocks = self._read_each(sorted(self._open.values(), key=lambda tracker: tracker.age), now_ms)
-        if not self._once:
-            blocks += self._rests_of_still_files(now_ms)
-        elif not blocks:
-            blocks = self._last_lines(now_ms)
+        for _ in range(3):  # files can move between the scan and the read
+            if not self._once or self._polled_ms is None or self._moved:
+                self._scan()
+            self._polled_ms, self._read_since_look, self._moved = now_ms, 0, False
+            blocks = self._read_each(self._in_order(each for each in self._open.values() if not each.exhausted))
+            if not self._once or not blocks:
+                blocks += self._last_lines()
+            if blocks or not self._moved:
+                break
         return blocks
 
     @property
@@ -166,413 +147,379 @@ class Follower:
         """Whether all was read, and the last look at the files took longer than reading what was new in them."""
         return not self._behind and self._read_since_look < _READ_PER_LOOK * len(self._open)
 
-    def _reads_on(self, now_ms: int) -> bool:
+    def close(self) -> None:
+        self._trackers.close()
+
+    # In which order files are read.
+
+    def _reads_on(self) -> bool:
         """Whether only the files that have more are read for now."""
         self._behind = [tracker for tracker in self._behind if self._open.get(tracker.id) is tracker]
-        if not self._behind or (not self._once and self._read_since_look >= _READ_PER_LOOK * len(self._open)):
-            return False
-        rewritten = [] if self._once else [each for each in self._behind if self._reset_if_rewritten(each, now_ms)]
-        self._look_again_ms.update({tracker.family: now_ms for tracker in rewritten})
-        return not rewritten
+        look_is_due = not self._once and self._read_since_look >= _READ_PER_LOOK * len(self._open)
+        return bool(self._behind) and not self._moved and not look_is_due
 
-    def _read_each(self, trackers: Sequence[_Tracker], now_ms: int) -> list[Block]:
+    def _in_order(self, trackers: Iterable[Tracker]) -> list[Tracker]:
+        groups: dict[str, list[Tracker]] = {}
+        for tracker in trackers:
+            originals = without_numbers(tracker.key) if is_dated(tracker.key) else ()
+            group = next((path for path in originals if path in self._matched), tracker.key)
+            groups.setdefault(group, []).append(tracker)
+        self._groups = {tracker.id: group for group, members in groups.items() for tracker in members}
+        ordered = []
+        for group in sorted(groups, key=lambda name: (max(t.stat.modified_ns for t in groups[name]), name))[::-1]:
+            ordered += self._oldest_first(group, groups[group])
+        return ordered
+
+    def _oldest_first(self, group: str, members: list[Tracker]) -> list[Tracker]:
+        if len(members) == 1:
+            return members
+        times = {each.path: each.stat.modified_ns for each in members if each.path != group}
+        by_age = oldest_first(times, trust_times=group in self._generations.by_key)
+        ranks = {path: rank for rank, path in enumerate(by_age)}
+
+        def age(tracker: Tracker) -> tuple[bool, bool, int]:
+            is_current = tracker.matched and tracker.path == group
+            return is_current, tracker.position is None, ranks.get(tracker.path, -1)
+
+        return sorted(members, key=age)
+
+    def _read_each(self, trackers: Sequence[Tracker]) -> list[Block]:
         """A piece of each file that has something new."""
         blocks: list[Block] = []
-        unfinished: set[str] = set()  # keys whose older files have more: the newer ones wait, to keep the order
-        self._behind = []
+        unfinished: set[str] = set()  # groups whose older files have more: the newer ones wait, to keep the order
+        self._behind, size = [], 0
         for tracker in trackers:
-            if tracker.key in unfinished:
+            group = self._groups[tracker.id]
+            if group in unfinished or size >= _ROUND:
                 self._behind.append(tracker)
-            elif (block := self._read(tracker, now_ms)) is not None:
+                continue
+            block = self._guarded(tracker, self._read)
+            if block is not None:
                 blocks.append(block)
-                if tracker.has_more:
-                    self._behind.append(tracker)
-                    unfinished.add(tracker.key)
-        self._read_since_look += sum(len(block.data) for block in blocks)
+                size += len(block.data)
+            if self._open.get(tracker.id) is tracker and not tracker.exhausted:
+                self._behind.append(tracker)
+                unfinished.add(group)
+            elif tracker.key in self._search_ms and self._moved:
+                unfinished.add(group)
+        self._read_since_look += size
         return blocks
-
-    def close(self) -> None:
-        for tracker in self._open.values():
-            self._files.close(tracker.handle)
-        self._open.clear()
-        self._open_families.clear()
 
     # Which files there are.
 
-    def _reconcile(self, now_ms: int) -> None:
+    def _scan(self) -> None:
+        self._matched = dict(self._finder.find())
         places: dict[FileId, str] = {}
-        for path, found in self._finder.find():
+        for path, found in self._matched.items():
             places.setdefault(found.id, path)
-        changed = {family for family, due_ms in self._look_again_ms.items() if now_ms >= due_ms}
-        for family in changed:
-            del self._look_again_ms[family]
+        retries = {key for key, due_ms in self._search_ms.items() if self._now_ms >= due_ms}
+        changed = set(retries)
         for tracker in list(self._open.values()):
-            place = places.get(tracker.id)
-            if place != tracker.path:
-                changed.add(tracker.family)
-                self._move(tracker, place)
-                changed.add(tracker.family)
-            if self._reset_if_rewritten(tracker, now_ms):
-                changed.add(tracker.family)
+            if self._has_changed(tracker, places.get(tracker.id)):
+                changed.add(tracker.key)
+        new = [path for file_id, path in places.items() if file_id not in self._open and not self._is_ignored(path)]
+        for path in new:
+            if self._generations.of_inode(self._matched[path].id):
+                self._continue_in_inode(path)
+            if self._polled_ms is not None:  # other files may have come and gone under this name
+                changed.update(key for key in (path, self._key(path)) if key in self._generations.by_key)
+        if self._polled_ms is None:  # positions also remain of files that are no longer configured
+            keys = {*self._matched, *map(self._key, self._matched), *self._trackers.by_key}
+            changed.update(key for key in self._generations.by_key if key in keys or self._finder.awaits(key))
+        listings = Listings(self._plain_files, self._without)
+        for key in sorted(changed):
+            self._search(key, listings, retry=key in retries)
+        if self._polled_ms is None:
+            claim_copies(
+                self._sources, [path for path in new if self._matched[path].id not in self._open], self._matched
+            )
+        for path in new:
+            if self._matched[path].id not in self._open:
+                self._follow_new(path)
         for file_id, path in places.items():
-            if file_id not in self._open:
-                self._follow_file(path, self._key(path), now_ms)
-                if file_id in self._open:  # others may have come and gone before it
-                    changed.add(family_of(path))
-        folders: dict[str, dict[str, list[str]]] = {}
-        if now_ms >= self._look_for_gone_ms:
-            self._look_for_gone_ms = now_ms + _LOOK_FOR_GONE_MS
-            self._forget_gone({family_of(path) for path in places.values()}, folders, now_ms)
-        if not changed and self._polled_ms is not None:
-            return
-        for path in dict.fromkeys((*self._finder.named, *map(family_of, places.values()))):
-            if self._polled_ms is None or family_of(path) in changed:
-                self._read_rotated(path, folders, now_ms)
+            if (known := self._open.get(file_id)) is not None:
+                known.path, known.matched = path, True
+        self._copies = {file_id: since for file_id, since in self._copies.items() if file_id in places}
+        if self._now_ms >= self._look_for_gone_ms:
+            self._look_for_gone_ms = self._now_ms + _LOOK_FOR_GONE_MS
+            self._forget_gone(listings)
+
+    def _has_changed(self, tracker: Tracker, place: str | None) -> bool:
+        """Update a tracker. Returns whether its file may have been rotated."""
+        moved = tracker.matched if place is None else place != tracker.path
+        found = self._matched[place] if place is not None else self._stat_of_unmatched(tracker)
+        is_open = tracker.id in self._trackers.handles
+        if found is None or (moved and not is_open and tracker.position is None):  # the inode may have been reused
+            if found is None and tracker.stat.size > tracker.offset and tracker.position is None:
+                self.left_out.setdefault(tracker.path, "it was moved or removed before it was read")
+            self._trackers.remove(tracker)
+            return True
+        tracker.path, tracker.matched = place or tracker.path, place is not None
+        if found == tracker.stat and not moved:
+            return False
+        if found != tracker.stat:
+            tracker.stat, tracker.active_ms, tracker.exhausted = found, self._now_ms, False
+        if tracker.position is None:
+            return True
+        self._guarded(tracker, lambda _tracker, _handle: None)
+        return moved or tracker.id not in self._open
+
+    def _stat_of_unmatched(self, tracker: Tracker) -> Stat | None:
+        handle = self._trackers.handles.get(tracker.id)
+        try:
+            found = self._plain_files.stat(tracker.path) if handle is None else self._plain_files.fstat(handle)
+        except OSError:
+            return None
+        if found.id != tracker.id:
+            return None
+        return tracker.stat if tracker.path.endswith(GZIP) else found
+
+    def _is_ignored(self, path: str) -> bool:
+        found = self._matched[path]
+        name, size = self._ignored.get(found.id, ("", 0))  # another name or a smaller size: another file in that inode
+        return name == path and (found.size == size or found.size > size >= LOOKED_AT)
 
     def _key(self, path: str) -> str:
-        return path if path in self._finder.named else family_of(path)
+        """app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are files of their own."""
+        family = family_of(path)
+        is_rotation = family in self._matched or os.path.splitext(family)[1] in (".log", ".txt", ".out", ".err")
+        return family if is_rotation and path not in self._finder.named else path
+
+    def _search(self, key: str, listings: Listings, *, retry: bool) -> None:
+        self._search_ms.pop(key, None)
+        is_known = key in self._generations.by_key
+        search = Search(self._sources, listings, key, 0 if is_known else self._polled_ms or self._now_ms, retry=retry)
+        search.run()
+        if search.incomplete:
+            self._search_ms[key] = self._now_ms + _INCOMPLETE_MS
+        for path in search.suspects:
+            if path not in self._matched:
+                self.left_out[path] = f"it may be a rotation of {key}, but its name or compression is not recognized"
+        if search.missing in self._positions and search.missing is not None:
+            what = "rotated or truncated" if search.path_exists else "moved or removed"
+            self.left_out[f"{key} after byte {self._positions[search.missing].end}"] = (
+                f"the file was {what} and its old content was not found; any further lines in it are lost"
+            )
+
+    def _forget_gone(self, listings: Listings) -> None:
+        """Forget the keys whose files have all been gone for long."""
+        for key, names in list(self._generations.by_key.items()):
+            folder, name = os.path.split(key)
+            if key in self._trackers.by_key or key in map(family_of, listings.of(folder).named_after(name)):
+                self._gone.pop(key, None)
+            elif self._now_ms - self._gone.setdefault(key, self._now_ms) >= _GONE_MS:
+                for generation in list(names):
+                    self._generations.forget(generation)
+                del self._gone[key]
+        for generation in self._sources.finished_gzips.keys() - self._positions.keys():
+            del self._sources.finished_gzips[generation]
+        if self._polled_ms is not None:
+            self._finder.forget_gone()
+            present = set(self._matched.values())
+            self._sources.older_copies = {
+                each.id: each for each in self._sources.older_copies.values() if each in present
+            }
 
     # Which content a file holds.
 
-    def _follow_file(self, path: str, key: str, now_ms: int) -> None:
-        """Open a file that is not open yet, and read it from where its content was left, or from its first byte."""
-        opened = self._opened(path, now_ms)
-        if opened is None:
+    def _continue_in_inode(self, path: str) -> None:
+        if (both := self._opened(path, path)) is None:
             return
-        handle, found = opened
-        generation = self._known_generation(handle, found, path)
-        if self._is_copy_of_open_file(handle, found, path):
-            self._files.close(handle)
-        elif generation is not None:
-            self._track(handle, found, path, generation, self._positions[generation].key, now_ms)
-        elif self._is_older_copy(handle, found, path):
-            self._ignored[found.id] = (path, found.size)
-            self._files.close(handle)
-        else:
-            self._track(handle, found, path, None, key, now_ms)
-
-    def _read_rotated(self, path: str, folders: dict[str, dict[str, list[str]]], now_ms: int) -> None:
-        """Read what we have not read of the rotated files of one we follow, if we know its family.
-
-        That is the rest of a generation that was rotated away, and generations that came and went unseen.
-        """
-        family = family_of(path)
-        seen_ms = max((self._positions[name].seen_ms for name in self._families.get(family, ())), default=None)
-        if seen_ms is None:
-            return
-        seen_ns = max(seen_ms, self._polled_ms or 0) * 1_000_000
-        known = False  # whether an older one is of those we have read: then this one came after it
-        for beside in self._history(family, folders):
-            if beside in self._finder.too_many:
-                continue
-            if beside.endswith(GZIP) and (why := self._passes_over(beside, known, seen_ns, now_ms)):
-                known |= why == "read"
-                continue
-            opened = self._opened(beside, now_ms)
-            if opened is None:
-                known = True
-                continue
-            handle, found = opened
-            generation = self._known_generation(handle, found, beside)
-            known |= generation is not None
-            if generation is not None:
-                wanted, key = found.size > self._positions[generation].end, self._positions[generation].key
-            else:
-                wanted, key = known or found.modified_ns > seen_ns, path
-            if wanted and self._is_copy_of_open_file(handle, found, beside):
-                self._files.close(handle)
-            elif not wanted or self._is_older_copy(handle, found, beside):
-                if beside.endswith(GZIP):
-                    self._read_gzips[found.id] = found.modified_ns
-                self._files.close(handle)
-            else:
-                self._track(handle, found, None, generation, key, now_ms)
-
-    def _history(self, family: str, folders: dict[str, dict[str, list[str]]]) -> list[str]:
-        """The rotated files of a family, the oldest first."""
-        return sorted((path for path in self._beside(family, folders) if path != family), key=age_order)
-
-    def _beside(self, family: str, folders: dict[str, dict[str, list[str]]]) -> list[str]:
-        """All files of a family that can be read. `folders` keeps what was listed."""
-        folder = os.path.dirname(family)
-        if folder not in folders:
-            families: dict[str, list[str]] = {}
-            for name in self._names(folder):
-                path = os.path.join(folder, name)
-                if not path.endswith(COMPRESSED_NAMES) or path.endswith(GZIP):
-                    families.setdefault(family_of(path), []).append(path)
-            folders[folder] = families
-        return folders[folder].get(family, [])
-
-    def _forget_gone(self, there: set[str], folders: dict[str, dict[str, list[str]]], now_ms: int) -> None:
-        """Forget the families whose files are all gone for long. `there`: those that have one for certain."""
-        for family in list(self._families):
-            if family in there or family in self._open_families or self._beside(family, folders):
-                self._gone.pop(family, None)
-            elif now_ms - self._gone.setdefault(family, now_ms) >= _GONE_MS:
-                for generation in self._families.pop(family):
-                    self._forget(generation)
-                del self._gone[family]
-        self._finder.forget_gone()
-
-    def _names(self, folder: str) -> list[str]:
+        handle, found = both
         try:
-            return self._files.list(folder)
-        except OSError:
-            return []
-
-    def _passes_over(self, path: str, known: bool, seen_ns: int, now_ms: int) -> str | None:
-        """Why a compressed file has nothing new, as far as it shows without being read through: "read" or "older"."""
-        try:
-            found = self._files.stat(path)
-            first = glance(self._plain_files, path)
-        except OSError:
-            self._look_again_ms[family_of(path)] = now_ms + _INCOMPLETE_MS  # it may be on its way
-            return "incomplete"
-        if self._read_gzips.get(found.id) == found.modified_ns:
-            return "read"
-        heads = [
-            name
-            for name in self._families.get(family_of(path), ())
-            if zlib.crc32(first.head[: _head_of(name)[0]]) == _head_of(name)[1]
-        ]
-        if any((first.length - self._positions[name].end) % LENGTH_MODULUS == 0 for name in heads):
-            return "read"
-        return None if heads or known or found.modified_ns > seen_ns else "older"
-
-    def _opened(self, path: str, now_ms: int) -> tuple[int, Stat] | None:
-        try:
-            handle = self._files.open(path)
-        except FileNotFoundError:  # renamed since its name was read
-            self._look_again_ms[family_of(path)] = now_ms
-            return None
+            for name in self._generations.of_inode(found.id):
+                key = self._positions[name].key
+                is_taken = any(each.generation == name for each in self._trackers.of(key))
+                if not is_taken and self._generations.is_in(name, handle):
+                    self._track(path, key, name)
+                    return
         except OSError as error:
             self.left_out[path] = error.strerror or "unreadable"
-            return None
-        try:
-            found = self._files.fstat(handle)
-        except OSError:  # a compressed file that is not complete
+        finally:
             self._files.close(handle)
-            self._look_again_ms[family_of(path)] = now_ms + _INCOMPLETE_MS
-            return None
-        name, size = self._ignored.get(found.id, ("", 0))  # another name or a smaller size: another file in that inode
-        if found.kind == "file" and found.id not in self._open and (name != path or size > found.size):
-            return handle, found
-        self._files.close(handle)
-        return None
 
-    def _track(self, handle: int, found: Stat, path: str | None, generation: str | None, key: str, now_ms: int) -> None:
-        position = self._positions[generation] if generation is not None else None
-        offset = position.end if position is not None else 0
-        limit = found.size if self._once else None
-        encoding = self._encoding_of(self._files.pread(handle, 2, 0))
-        feed = "\n".encode(encoding)
-        line_ended = offset == 0 or self._files.pread(handle, len(feed), offset - len(feed)) == feed
-        state = (found.size, found.modified_ns)
-        family = family_of(path or key)
-        tracker = self._open[found.id] = _Tracker(
-            handle,
-            found.id,
-            key,
-            path,
-            family,
-            generation,
-            position,
-            offset,
-            line_ended,
-            limit,
-            encoding,
-            False,
-            state,
-            now_ms,
-            age_of(path),
-        )
-        self._open_families.setdefault(family, {})[found.id] = tracker
+    def _follow_new(self, path: str) -> None:
+        key = self._key(path)
+        if not self._is_copy(path, key):
+            self._track(path, key, None)
 
-    def _move(self, tracker: _Tracker, path: str | None) -> None:
-        """A file has another name now, or none."""
-        self._leave_family(tracker)
-        tracker.path, tracker.age, tracker.family = path, age_of(path), family_of(path or tracker.key)
-        self._open_families.setdefault(tracker.family, {})[tracker.id] = tracker
-
-    def _leave_family(self, tracker: _Tracker) -> None:
-        family = self._open_families[tracker.family]
-        del family[tracker.id]
-        if not family:
-            del self._open_families[tracker.family]
-
-    def _close(self, tracker: _Tracker) -> None:
-        self._leave_family(tracker)
-        self._files.close(tracker.handle)
-        del self._open[tracker.id]
-
-    def _known_generation(self, handle: int, found: Stat, path: str) -> str | None:
-        """The generation whose head and last line this file holds: by inode, else within its family."""
-        names = self._inodes.get(f"{found.device:x}-{found.inode:x}", {})
-        family = self._families.get(family_of(path), {})
-        # The newest first; a generation in its own inode before one that was copied.
-        for name in (*reversed(names), *reversed(family)):
-            position = self._positions[name]
-            if found.size >= position.end and self._has_head(handle, name) and self._has_line(handle, position):
-                return name
-        return None
-
-    def _is_older_copy(self, handle: int, found: Stat, path: str) -> bool:
-        """A copy that was taken of a generation before its last lines came: nothing in it is new."""
-        return family_of(path) != path and any(
-            found.size < self._positions[name].end
-            and _head_of(name)[0] >= min(_SHORTEST_HEAD, found.size)
-            and self._has_head(handle, name)
-            for name in self._families.get(family_of(path), ())
-        )
-
-    def _is_copy_of_open_file(self, handle: int, found: Stat, path: str) -> bool:
-        """A copy, in a rotated name, of a file still followed: that may be truncated next, so look again then."""
-        family = family_of(path)
-        others = self._open_families.get(family, {})
-        if not found.size or not others or family == path:
+    def _is_copy(self, path: str, key: str) -> bool:
+        """Whether a file with a rotation's name repeats lines of its original, which may be truncated next."""
+        found = self._matched[path]
+        originals = [key] if key != path else [] if self._polled_ms is None else list(without_numbers(path))
+        live = [each for name in originals for each in self._trackers.of(name) if each.path == name and each.matched]
+        if key != path and (current := self._matched.get(key)) is not None and current.id in self._open:
+            live.append(self._open[current.id])
+        if not originals or (key == path and not live):
             return False
-        size = min(found.size, CHECKED)
-        head, tail = self._files.pread(handle, size, 0), self._files.pread(handle, size, found.size - size)
-        return any(
-            self._files.pread(tracker.handle, size, found.size - size) == tail
-            and self._files.pread(tracker.handle, size, 0) == head
-            for tracker in others.values()
-        )
-
-    def _has_head(self, handle: int, generation: str) -> bool:
-        length, check = _head_of(generation)
-        return zlib.crc32(self._files.pread(handle, length, 0)) == check
-
-    def _has_line(self, handle: int, position: Position) -> bool:
-        size = min(position.end - position.start, CHECKED)
-        return zlib.crc32(self._files.pread(handle, size, position.start)) == position.check
-
-    def _reset_if_rewritten(self, tracker: _Tracker, now_ms: int) -> bool:
-        """Whether the file was truncated or rewritten in place, or may have been: then from its first byte."""
-        found = self._files.fstat(tracker.handle)
-        if (found.size, found.modified_ns) == tracker.checked:
-            return False
-        tracker.checked, tracker.active_ms = (found.size, found.modified_ns), now_ms
-        if tracker.position is None:
+        if not found.size:  # too early to tell
             return True
-        if found.size >= tracker.offset and self._has_line(tracker.handle, tracker.position):
-            return False
-        tracker.generation, tracker.position, tracker.offset, tracker.line_ended = None, None, 0, True
-        if tracker.path is not None:
-            tracker.key = self._key(tracker.path)
-        return True
+        if (both := self._opened(path, key)) is None:
+            return True
+        try:
+            is_copy = any(self._trackers.is_copy(both[0], both[1].size, each) for each in live)
+            is_older = key != path and self._sources.older_copies.get(found.id) == found
+        finally:
+            self._files.close(both[0])
+        if not is_copy:
+            return is_older
+        is_lasting = self._now_ms - self._copies.setdefault(found.id, self._now_ms) >= _STILL_MS
+        if key != path and (is_lasting or self._once):
+            self.left_out[path] = f"it is a copy of {key}"
+        return key != path or not is_lasting
+
+    def _opened(self, path: str, key: str) -> tuple[int, Stat] | None:
+        try:
+            return opened(self._files, path)
+        except FileNotFoundError:  # renamed since its name was read
+            self._search_ms[key] = self._now_ms
+        except OSError as error:
+            self.left_out[path] = error.strerror or "unreadable"
+        return None
+
+    def _track(self, path: str, key: str, generation: str | None) -> None:
+        if (both := self._opened(path, key)) is None:
+            return
+        handle, found = both
+        if found.kind != "file" or found.id in self._open:
+            self._files.close(handle)
+            return
+        position = None if generation is None else self._positions[generation]
+        tracker = Tracker(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
+        self._trackers.add(tracker, handle)
+        if position is not None:
+            tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), position.end
+            feed = "\n".encode(tracker.encoding)
+            tracker.line_ended = self._files.pread(handle, len(feed), max(0, position.end - len(feed))) == feed
+        tracker.exhausted = found.size == tracker.offset
+
+    def _guarded(self, tracker: Tracker, read: Callable[[Tracker, int], Block | None]) -> Block | None:
+        """Read from a file if it still holds what was read from it. If not, the next scan finds where that went."""
+        try:
+            handle = self._trackers.handle(tracker)
+            if self._is_intact(tracker, handle):
+                return read(tracker, handle)
+        except FileNotFoundError:
+            self._search_ms[tracker.key], self._moved = self._now_ms, True
+            return None
+        except OSError as error:
+            self.left_out[tracker.path] = error.strerror or "unreadable"
+            self._trackers.remove(tracker)
+            return None
+        self._search_ms[tracker.key], self._moved = self._now_ms, True
+        self._trackers.remove(tracker)
+        return None
+
+    def _is_intact(self, tracker: Tracker, handle: int) -> bool:
+        if tracker.path.endswith(GZIP):  # it does not change, and reading backwards in it is slow
+            return True
+        if tracker.generation is None or tracker.position is None:
+            return self._files.fstat(handle).size >= tracker.stat.size
+        return self._generations.matches(tracker.generation, tracker.position, handle)
 
     # What is new in a file.
 
-    def _read(self, tracker: _Tracker, now_ms: int) -> Block | None:
-        data = self._unread(tracker, _PIECE)
-        tracker.has_more = len(data) == _PIECE
-        if not data:
+    def _read(self, tracker: Tracker, handle: int) -> Block | None:
+        if tracker.generation is None and not self._starts_as_text(tracker, handle):
+            tracker.exhausted = True
             return None
-        if tracker.generation is None:
-            tracker.encoding = self._encoding_of(data)
-            if len("\n".encode(tracker.encoding)) == 1 and (reason := unreadable(data)) is not None:
-                self._leave_out(tracker, reason)
-                return None
+        data = self._unread(tracker, handle, _PIECE)
+        tracker.exhausted = len(data) < _PIECE
         feed = "\n".encode(tracker.encoding)
         end = last_line_end(data, feed)
-        if end == 0 and tracker.has_more:
-            data = self._unread(tracker, LONGEST)
+        if end == 0 and not tracker.exhausted:
+            data = self._unread(tracker, handle, LONGEST)
             end = last_line_end(data, feed)
             if not end and len(data) == LONGEST:
                 end = whole_characters(data, tracker.encoding)
-        return self._block_of(tracker, data[:end], now_ms) if end else None
+            tracker.exhausted = not end
+        return self._block_of(tracker, handle, data[:end]) if end else None
 
-    def _unread(self, tracker: _Tracker, most: int = LONGEST) -> bytes:
+    def _starts_as_text(self, tracker: Tracker, handle: int) -> bool:
+        """Find the encoding, and skip the NULs that a writer without O_APPEND leaves after a truncation."""
+        head = self._files.pread(handle, LOOKED_AT, 0)
+        tracker.encoding, tracker.offset = self._encoding_of(head), 0
+        width = len("\n".encode(tracker.encoding))
+        if head.startswith(b"\0" * width):
+            files, is_plain = self._plain_files, not tracker.path.endswith(GZIP)
+            start = files.data_start(handle) if is_plain and isinstance(files, OsLogFiles) else 0
+            while (data := self._files.pread(handle, LONGEST, start)) and data.count(0) == len(data):
+                start += len(data)
+            start += len(data) - len(data.lstrip(b"\0"))
+            tracker.offset = start - start % width
+            head = b"\0" + self._files.pread(handle, LOOKED_AT, start) if data else b""
+        if width == 1 and (reason := unreadable(head)) is not None:
+            self.left_out[tracker.path] = reason
+            self._ignored[tracker.id] = (tracker.path, tracker.stat.size)
+            self._trackers.remove(tracker)
+            return False
+        if self._ignored.pop(tracker.id, None) is not None:
+            self.left_out.pop(tracker.path, None)
+        return bool(head)
+
+    def _unread(self, tracker: Tracker, handle: int, most: int) -> bytes:
         """What follows what was handed out, at most so many bytes."""
         if not tracker.line_ended:
             # The last piece may have been a whole line whose end was not written yet.
             both = "\r\n".encode(tracker.encoding)
             width = len(both) // 2
-            behind = self._files.pread(tracker.handle, 2 * width, tracker.offset)
-            if len(behind) < width or behind == both[:width]:
+            after = self._files.pread(handle, 2 * width, tracker.offset)
+            if len(after) < width or after == both[:width]:
                 return b""
-            tracker.offset += 2 * width if behind == both else width if behind[:width] == both[width:] else 0
+            tracker.offset += 2 * width if after == both else width if after[:width] == both[width:] else 0
             tracker.line_ended = True
         room = most if tracker.limit is None else min(most, tracker.limit - tracker.offset)
-        return self._files.pread(tracker.handle, room, tracker.offset) if room > 0 else b""
+        return self._files.pread(handle, room, tracker.offset) if room > 0 else b""
 
-    def _last_lines(self, now_ms: int) -> list[Block]:
-        """Last lines without a newline, of files that have not grown since: nobody will end those lines."""
-        return [
-            self._block_of(tracker, data, now_ms)
-            for tracker in list(self._open.values())
-            if (data := self._unread(tracker)) and self._files.fstat(tracker.handle).size == tracker.limit
-        ]
-
-    def _rests_of_still_files(self, now_ms: int) -> list[Block]:
-        """Last lines without a newline, of files that lay still for a while; those without a name are closed then."""
-        blocks = []
+    def _last_lines(self) -> list[Block]:
+        """The last lines without a newline of idle files, which then release their descriptors."""
+        blocks, size = [], 0
         for tracker in list(self._open.values()):
-            if now_ms - tracker.active_ms < _STILL_MS:
+            if not tracker.exhausted or (not self._once and self._now_ms - tracker.active_ms < _STILL_MS):
                 continue
-            data = self._unread(tracker)
-            if data and not last_line_end(data, "\n".encode(tracker.encoding)):  # whole lines wait for older files
-                end = whole_characters(data, tracker.encoding)  # its writer may have stopped within one
-                blocks.append(self._block_of(tracker, data[:end], now_ms))
-            elif not data and tracker.path is None:
-                self._close(tracker)
+            if tracker.stat.size > tracker.offset:
+                if size < _ROUND and (block := self._guarded(tracker, self._last_line)) is not None:
+                    blocks.append(block)
+                    size += len(block.data)
+                    continue
+                if size >= _ROUND or self._open.get(tracker.id) is not tracker:
+                    continue
+            # A writer that has not reopened its log continues in the latest rotation, so that one stays watched.
+            if tracker.matched or self._is_latest_rotation(tracker):
+                self._trackers.release(tracker)
+            elif not self._once:
+                self._trackers.remove(tracker)
         return blocks
 
-    def _block_of(self, tracker: _Tracker, data: bytes, now_ms: int) -> Block:
+    def _is_latest_rotation(self, tracker: Tracker) -> bool:
+        if tracker.generation not in list(self._generations.by_key.get(tracker.key, ()))[-2:]:
+            return False
+        try:
+            return self._plain_files.stat(tracker.path).id == tracker.id
+        except OSError:
+            return False
+
+    def _last_line(self, tracker: Tracker, handle: int) -> Block | None:
+        data = self._unread(tracker, handle, LONGEST)
+        if not data or last_line_end(data, "\n".encode(tracker.encoding)):
+            return None
+        if self._once:
+            return self._block_of(tracker, handle, data) if self._files.fstat(handle).size == tracker.limit else None
+        # Its writer may have stopped within a character.
+        return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
+
+    def _block_of(self, tracker: Tracker, handle: int, data: bytes) -> Block:
         if tracker.generation is None:
-            head = data[:_HEAD]
-            tracker.generation = f"{tracker.id[0]:x}-{tracker.id[1]:x}-{len(head)}-{zlib.crc32(head):08x}"
+            head = self._files.pread(handle, min(HEAD, tracker.offset + len(data)), 0) if tracker.offset else data
+            tracker.generation = self._generations.new_name(tracker.id, head[:HEAD])
         block = Block(tracker.key, tracker.generation, data, tracker.offset, tracker.encoding)
-        tracker.position = block.position(now_ms)
+        tracker.position = block.position(self._now_ms)
         tracker.line_ended = data.endswith("\n".encode(tracker.encoding))
-        tracker.offset, tracker.active_ms = tracker.position.end, now_ms
-        self._remember(tracker.generation, tracker.position)
+        tracker.offset, tracker.active_ms = tracker.position.end, self._now_ms
+        self._generations.remember(tracker.generation, tracker.position)
         return block
 
     def _encoding_of(self, head: bytes) -> str:
         if self._encoding is None:
             return "utf-8"
         return next((name for mark, name in UTF_16.items() if head.startswith(mark)), self._encoding)
-
-    def _leave_out(self, tracker: _Tracker, reason: str) -> None:
-        self.left_out[tracker.path or tracker.key] = reason
-        self._ignored[tracker.id] = (tracker.path or "", 0)
-        self._close(tracker)
-
-    def _remember(self, generation: str, position: Position) -> None:
-        self._positions[generation] = position
-        self._inodes.setdefault(_inode_of(generation), {})[generation] = None
-        family = self._families.setdefault(family_of(position.key), {})
-        # The newest stands last: it is the one that is looked for first, and the oldest is forgotten.
-        family.pop(generation, None)
-        family[generation] = None
-        if len(family) > MOST_GENERATIONS:
-            oldest = next(iter(family))
-            del family[oldest]
-            self._forget(oldest)
-
-    def _forget(self, generation: str) -> None:
-        forgotten = self._positions.pop(generation, None)
-        if forgotten is None:
-            return
-        self.forgotten.append((forgotten.key, generation))
-        inode = self._inodes[_inode_of(generation)]
-        del inode[generation]
-        if not inode:
-            del self._inodes[_inode_of(generation)]
-
-
-def _inode_of(generation: str) -> str:
-    """Its device and inode, as they stand in its name."""
-    return generation.rsplit("-", 2)[0]
-
-
-def _head_of(generation: str) -> tuple[int, int]:
-    """(length, CRC) of a generation's head; a name of another kind has a head no file has."""
-    parts = generation.split("-")
-    try:
-        return int(parts[2]), int(parts[3], 16)
-    except (IndexError, ValueError):
-        return 0, -1

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import codecs
+import errno
 import os
+import re
 import stat
 from typing import NamedTuple, Protocol
 
@@ -20,7 +22,9 @@ _COMPRESSED_HEADS = (
     b"PK\x03\x04",
 )
 UTF_16 = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
-_LOOKED_AT = 4096
+LOOKED_AT = 4096
+_CONTROLS = bytes(set(range(32)) - set(b"\a\b\t\n\v\f\r\x1b"))
+_NULS = re.compile(rb"\0+")
 
 
 class Stat(NamedTuple):
@@ -69,6 +73,30 @@ class OsLogFiles:
     def close(self, handle: int) -> None:
         os.close(handle)
 
+    def resolve(self, path: str) -> str:
+        """The path without symbolic links."""
+        return os.path.realpath(path)
+
+    def data_start(self, handle: int) -> int:
+        """Where the hole at the start of a sparse file ends; 0 if the file system cannot tell."""
+        try:
+            return os.lseek(handle, 0, os.SEEK_DATA)
+        except OSError as error:
+            return os.fstat(handle).st_size if error.errno == errno.ENXIO else 0
+
+
+def resolved(files: LogFiles, path: str) -> str:
+    """The path without symbolic links, if these files have any."""
+    return files.resolve(path) if isinstance(files, OsLogFiles) else path
+
+
+def is_folder(files: LogFiles, path: str) -> bool:
+    """Whether it is a folder or a symbolic link to one."""
+    try:
+        return files.stat(resolved(files, path)).kind == "directory"
+    except OSError:
+        return False
+
 
 def unreadable(data: bytes) -> str | None:
     """Why a file that begins like this is not followed; None if it is."""
@@ -76,7 +104,12 @@ def unreadable(data: bytes) -> str | None:
         return "compressed"
     if data.startswith(tuple(UTF_16)):
         return "UTF-16: convert it with iconv -f UTF-16 -t UTF-8"
-    return "binary" if b"\0" in data[:_LOOKED_AT] else None
+    if b"\0" not in data[:LOOKED_AT]:
+        return None
+    # Text can have a NUL in a line, and a run of them after a crash or a truncation.
+    sample = _NULS.sub(b"\0", data.lstrip(b"\0")[:LOOKED_AT])
+    controls = len(sample) - len(sample.translate(None, _CONTROLS))
+    return "binary" if controls > sample.count(b"\n") and controls * 20 > len(sample) else None
 
 
 def _stat(found: os.stat_result) -> Stat:

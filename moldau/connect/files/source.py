@@ -21,12 +21,12 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from moldau.connect.connector import SourceConnector
-from moldau.connect.files import parsers
+from moldau.connect.files import oversized, parsers
 from moldau.connect.files.events import Events, lines_of
 from moldau.connect.files.follower import MOST_FILES, Follower
 from moldau.connect.files.log_files import OsLogFiles
 from moldau.connect.files.parsed import Parse, Parsed, value_of
-from moldau.connect.files.patterns import is_pattern
+from moldau.connect.files.patterns import alternatives, is_pattern, rejoined
 from moldau.connect.files.positions import CHECKED, Block, Position
 from moldau.connect.files.times import Times
 from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch
@@ -54,7 +54,10 @@ class FileSource(SourceConnector):
     encoding = Setting("encoding", str, "UTF-8", doc="Of files without a byte order mark.")
     begins = Setting("multiline.start", str, None, doc="What a record's first line has; others belong to the last one.")
     wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
-    most_files = Setting("files.max", int, MOST_FILES, least=1, doc="Files that are followed at once, at most.")
+    most_files = Setting("files.max", int, MOST_FILES, least=1, doc="Files that are open at once, at most.")
+    most_bytes = Setting(
+        "record.max.bytes", int, oversized.MOST_BYTES, least=8192, doc="A larger value is split into several records."
+    )
     gives_same_keys = True
     _follower: Follower | None = None
 
@@ -78,6 +81,11 @@ class FileSource(SourceConnector):
             _encoding(self.encoding)
         except (LookupError, ValueError):
             problems["encoding"] = f"{self.encoding!r} is no encoding of log files; examples are UTF-8 and windows-1252"
+        try:
+            for path in rejoined(self.file):
+                alternatives(path)
+        except ValueError as error:
+            problems["file"] = str(error)
         if problems:
             raise BadSettings(problems)
 
@@ -89,7 +97,7 @@ class FileSource(SourceConnector):
             if isinstance(generation, str) and isinstance(key, str):
                 start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
                 known[generation] = Position(key, start, end, check, seen_ms)
-        paths = [os.path.abspath(path) for path in self.file]
+        paths = [os.path.abspath(os.path.expanduser(path)) for path in rejoined(self.file)]
         for path in paths:
             older = positions.get({"filename": path})
             if older is not None and all(position.key != path for position in known.values()):
@@ -103,12 +111,13 @@ class FileSource(SourceConnector):
             known,
             once=self.once,
             patterns=patterns,
-            # Each is held open. The process needs some for its connections, too.
-            most_files=min(self.most_files, soft_limit() // 2),
+            # The process needs descriptors for its connections and for other connectors, too.
+            most_files=min(self.most_files, soft_limit() // 4),
             encoding=_encoding(self.encoding),
         )
         self._batches: deque[SourceBatch] = deque()
         self._left_out: set[str] = set()
+        self._oversized: set[str] = set()  # files that were warned about
         self._look_s = 0.0  # not before that
         self._events = None if self.begins is None else Events(re.compile(self.begins), self.wait_ms)
         self._parse: Parse | None = None
@@ -147,7 +156,11 @@ class FileSource(SourceConnector):
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
                 at, key = piece.position(now_ms), _shown(piece.key)
-                values = texts if self._parse is None else self._values(self._parse, key, texts, now_ms)
+                values: Sequence[Any] = texts
+                if self._parse is not None:
+                    values = self._values(self._parse, key, texts, now_ms)
+                elif len(piece.data) * oversized.WORST_GROWTH > self.most_bytes:
+                    values = [part for text in texts for part in self._fitting(key, text, self.most_bytes)]
                 self._batches.append(
                     SourceBatch(
                         SameKeyRecords(self.topic, key, values),
@@ -165,6 +178,7 @@ class FileSource(SourceConnector):
 
     def _values(self, parse: Parse, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
         values = []
+        short = self.most_bytes // 1024  # no line this short grows too large, even if nested JSON is flattened
         for text in texts:
             first, _, more = text.partition("\n")
             found = parse(first)
@@ -173,8 +187,30 @@ class FileSource(SourceConnector):
                 found = Parsed(None, None, text, {})
             elif more:
                 found = found._replace(message=f"{found.message}\n{more}")
-            values.append(value_of(found, file, now_ms))
+            value = value_of(found, file, now_ms)
+            if len(text) <= short or oversized.size_of(value) <= self.most_bytes:
+                values.append(value)
+                continue
+            self._note_oversized(file)
+            value = value_of(Parsed(found.timestamp, value["severity"], "", {}), file, now_ms)
+            room = self.most_bytes - oversized.size_of(value)
+            values += [{**value, "message": part} for part in oversized.pieces(text, room)]
         return values
+
+    def _fitting(self, file: str, text: str, most: int) -> list[str]:
+        parts = list(oversized.pieces(text, most))
+        if len(parts) > 1:
+            self._note_oversized(file)
+        return parts
+
+    def _note_oversized(self, file: str) -> None:
+        self.counts["oversized_lines"] += 1
+        if file not in self._oversized:
+            self._oversized.add(file)
+            logger.warning(
+                "%s: a line of %s exceeds record.max.bytes=%d; such lines are sent unparsed, in pieces if necessary",
+                *(self.name, file, self.most_bytes),
+            )
 
 
 def _left_by_kafka_connect(path: str, end: int) -> dict[str, Position]:

@@ -18,7 +18,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def found(folder: Path, named: list[str], most: int = 9, **where: list[str]) -> tuple[list[str], dict[str, str]]:
+def found(folder: Path, named: list[str], **where: list[str]) -> tuple[list[str], dict[str, str]]:
     left_out: dict[str, str] = {}
     full = {kind: [f"{folder}/{path}" for path in paths] for kind, paths in {"named": named, **where}.items()}
     finder = Finder(
@@ -27,7 +27,6 @@ def found(folder: Path, named: list[str], most: int = 9, **where: list[str]) -> 
         full.get("folders", []),
         full.get("patterns", []),
         full.get("without", []),
-        most,
         left_out,
     )
     paths = [path.removeprefix(f"{folder}/") for path, _ in finder.find()]
@@ -45,12 +44,11 @@ def test_named_files_come_first(folder: Path) -> None:
 
 
 def test_what_is_not_read_is_said(folder: Path) -> None:
-    paths, left_out = found(folder, ["none", "web"], most=1, patterns=["*.log"])
-    assert paths == ["a.log"]
+    paths, left_out = found(folder, ["none", "web"], patterns=["*.log"])
+    assert paths == ["a.log", "b.log"]
     assert left_out == {
         "none": "No such file or directory",
         "web": "not a regular file",
-        "b.log": "more than 1 files",
     }
 
 

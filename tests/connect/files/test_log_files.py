@@ -35,7 +35,9 @@ def test_reading(tmp_path: Path) -> None:
         (b"\xef\xbb\xbftext\n", None),
         (b"caf\xe9\n", None),
         (b"\x1f\x8b\x08", "compressed"),
-        (b"a\0b", "binary"),
+        (b"a\0b\n", None),
+        (b"\0" * 5000 + b"text\n", None),
+        (b"\7\0\0\0pts/0\0\0\1\2", "binary"),
         ("\ufefftext".encode("utf-16-be"), "UTF-16: convert it with iconv -f UTF-16 -t UTF-8"),
     ],
 )

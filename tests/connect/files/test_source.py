@@ -190,11 +190,11 @@ def test_nothing_is_waited_for_while_a_file_has_more(tmp_path: Path, monkeypatch
     assert clock.waited_s == 0
 
 
-def test_files_leave_descriptors_to_the_rest_of_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_more_files_are_read_than_may_be_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(30):
         (tmp_path / f"{number}.log").write_text("a\n")
     monkeypatch.setattr(resource, "getrlimit", lambda _which: (40, 40))
-    assert len(read(MemoryTopics(), file=f"{tmp_path}/*.log")) == 20
+    assert len(read(MemoryTopics(), file=f"{tmp_path}/*.log")) == 30
 
 
 TRACE = "Traceback (most recent call last):\n  File x\nValueError: no"

@@ -1,0 +1,96 @@
+"""The stored positions, and whether a file holds the content that one of them was read from.
+
+A generation is one file's content from its first byte on: a rename does not end it, a truncation does. Its name is
+`device-inode-headlength-headcrc`, fixed when its first line is read, plus `-N` if that name was already taken.
+"""
+
+from __future__ import annotations
+
+import zlib
+
+from moldau.connect.files.log_files import FileId, LogFiles
+from moldau.connect.files.positions import CHECKED, Position
+
+HEAD = 1024
+
+
+class Generations:
+    """Positions by generation. Only the `most` generations of a key that were read last are kept."""
+
+    def __init__(self, files: LogFiles, most: int) -> None:
+        self.positions: dict[str, Position] = {}
+        self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
+        self.forgotten: list[tuple[str, str]] = []  # (key, generation)
+        self._by_inode: dict[str, dict[str, None]] = {}
+        self._files = files
+        self._most = most
+
+    def new_name(self, file_id: FileId, head: bytes) -> str:
+        """The name of a generation that begins with `head`."""
+        first = name = f"{file_id[0]:x}-{file_id[1]:x}-{len(head)}-{zlib.crc32(head):08x}"
+        number = 0
+        while name in self.positions:  # a truncated file can begin with the same header again
+            number += 1
+            name = f"{first}-{number}"
+        return name
+
+    def of_inode(self, file_id: FileId) -> list[str]:
+        """The generations that began in this inode, the newest first."""
+        return list(reversed(self._by_inode.get(f"{file_id[0]:x}-{file_id[1]:x}", {})))
+
+    def is_in(self, generation: str, handle: int) -> bool:
+        """Whether a file has the generation's head, and its last line at the same place."""
+        position = self.positions.get(generation)
+        return position is not None and self.matches(generation, position, handle)
+
+    def matches(self, generation: str, position: Position, handle: int) -> bool:
+        """`is_in` for a given position."""
+        if not has_head(generation, self._files.pread(handle, HEAD, 0)):
+            return False
+        line = self._files.pread(handle, min(position.end - position.start, CHECKED), position.start)
+        return zlib.crc32(line) == position.check and bool(self._files.pread(handle, 1, max(0, position.end - 1)))
+
+    def remember(self, generation: str, position: Position) -> None:
+        self.positions[generation] = position
+        self._by_inode.setdefault(_inode_of(generation), {})[generation] = None
+        names = self.by_key.setdefault(position.key, {})
+        names.pop(generation, None)
+        names[generation] = None
+        if len(names) > self._most:
+            self.forget(next(iter(names)))
+
+    def forget(self, generation: str) -> None:
+        key = self.positions.pop(generation).key
+        self.forgotten.append((key, generation))
+        for index, name in ((self.by_key, key), (self._by_inode, _inode_of(generation))):
+            del index[name][generation]
+            if not index[name]:
+                del index[name]
+
+
+def inode_of(generation: str) -> FileId | None:
+    """The file in which a generation began."""
+    try:
+        device, inode = generation.split("-")[:2]
+        return int(device, 16), int(inode, 16)
+    except ValueError:
+        return None
+
+
+def has_head(generation: str, head: bytes) -> bool:
+    """Whether a file that begins with `head` begins like the generation."""
+    length, check = head_of(generation)
+    return zlib.crc32(head[:length]) == check
+
+
+def _inode_of(generation: str) -> str:
+    return "-".join(generation.split("-")[:2])
+
+
+def head_of(generation: str) -> tuple[int, int]:
+    """(length, CRC) of its head; a name of another form matches no file."""
+    parts = generation.split("-")
+    try:
+        return int(parts[2]), int(parts[3], 16)
+    except (IndexError, ValueError):
+        return 0, -1

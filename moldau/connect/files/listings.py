@@ -1,0 +1,75 @@
+"""The folders into which a file may have been rotated. Each is listed once and shared by all the files in it."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass, field
+
+from moldau.connect.files.families import around_stem
+from moldau.connect.files.log_files import FileId, LogFiles, Stat, resolved
+
+_MOST_FOLDERS = 200
+_TOKEN = re.compile(r"\d+|[^\W\d_]+")
+
+
+@dataclass(slots=True)
+class Listing:
+    """The regular files and the subfolders of a folder."""
+
+    files: dict[str, Stat] = field(default_factory=dict)
+    by_id: dict[FileId, str] = field(default_factory=dict)
+    by_token: dict[str, list[str]] = field(default_factory=dict)
+    folders: list[str] = field(default_factory=list)
+    error: str | None = None
+
+    def named_after(self, name: str) -> list[str]:
+        """The files whose names contain this one, with or without its extension."""
+        tokens = _TOKEN.findall(os.path.splitext(name)[0])
+        paths = min((self.by_token.get(token, []) for token in tokens), key=len) if tokens else self.files
+        return [path for path in paths if around_stem(os.path.basename(path), name)]
+
+
+class Listings:
+    """A snapshot: use a new one for each scan."""
+
+    def __init__(self, files: LogFiles, without: tuple[str, ...]) -> None:
+        self._files = files
+        self._without = without
+        self._listed: dict[str, Listing] = {}
+
+    def of(self, folder: str) -> Listing:
+        if folder not in self._listed:
+            self._listed[folder] = self._list(folder)
+        return self._listed[folder]
+
+    def around(self, folder: str, *, wide: bool) -> list[Listing]:
+        """The folder and its subfolders; with `wide` also its parent and the folders beside it."""
+        folders = [folder, *self.of(folder).folders[:_MOST_FOLDERS]]
+        if wide:
+            parent = os.path.dirname(folder)
+            folders += [parent, *self.of(parent).folders[:_MOST_FOLDERS]]
+        return [self.of(each) for each in dict.fromkeys(folders)]
+
+    def _list(self, folder: str) -> Listing:
+        listing = Listing()
+        try:
+            names = self._files.list(folder)
+        except OSError as error:
+            listing.error = None if isinstance(error, FileNotFoundError) else error.strerror
+            return listing
+        for name in names:
+            path = os.path.join(folder, name)
+            try:
+                found = self._files.stat(path)
+            except OSError:
+                continue
+            if found.kind == "directory" and not f"{path}/".startswith(self._without):
+                listing.folders.append(path)
+            elif found.kind == "file":
+                listing.files[path] = found
+                if found.id not in listing.by_id or resolved(self._files, path) == path:
+                    listing.by_id[found.id] = path
+                for token in set(_TOKEN.findall(name)):
+                    listing.by_token.setdefault(token, []).append(path)
+        return listing

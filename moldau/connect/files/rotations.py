@@ -1,0 +1,334 @@
+"""The search for what rotation took away from a followed path.
+
+1. A generation that was read before is found by its inode, or by its content if it was copied or compressed.
+2. The name under which it is found shows the naming scheme. Newer files with such names were never read.
+
+The search covers the path's folder, that of a symbolic link's target, and their subfolders. If the last generation is
+not there, it also covers the folders beside them. If it is not there either, that is reported.
+"""
+
+from __future__ import annotations
+
+import os
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+
+from moldau.connect.files import families
+from moldau.connect.files.generations import HEAD, Generations, has_head, head_of, inode_of
+from moldau.connect.files.gzipped import GZIP, LENGTH_MODULUS, glance
+from moldau.connect.files.listings import Listing, Listings
+from moldau.connect.files.log_files import COMPRESSED_NAMES, FileId, LogFiles, Stat, resolved
+from moldau.connect.files.trackers import Trackers, opened, same_start
+
+_SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
+_SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
+_MOST_STRANGERS = 1000  # files with such names that are compared
+
+
+@dataclass(slots=True)
+class Sources:
+    """What all searches of a follower use. `track(path, key, generation)` starts to follow a file."""
+
+    plain_files: LogFiles
+    files: LogFiles  # with gzip files uncompressed
+    generations: Generations
+    trackers: Trackers
+    track: Callable[[str, str, str | None], None]
+    left_out: dict[str, str]
+    finished_gzips: dict[str, Stat] = field(default_factory=dict)  # by generation: not to be uncompressed again
+    older_copies: dict[FileId, Stat] = field(default_factory=dict)  # files with only lines that were read elsewhere
+
+
+def claim_copies(sources: Sources, paths: list[str], keys: Iterable[str]) -> None:
+    """Recognize, among followed files, the copies of earlier generations that no search had a reason to look for."""
+    heads: dict[int, dict[int, list[str]]] = {}  # generations by the length and the CRC of their head
+    for key in keys:
+        held = {each.generation for each in sources.trackers.of(key)}
+        for name in sources.generations.by_key.get(key, ()):
+            if name not in held and sources.generations.positions[name].end >= _SHORTEST_PROOF:
+                length, check = head_of(name)
+                heads.setdefault(length, {}).setdefault(check, []).append(name)
+    for path in paths if heads else ():
+        with suppress(OSError):  # it is reported when the file is opened for reading
+            handle = sources.files.open(path)
+            try:
+                head = sources.files.pread(handle, HEAD, 0)
+                for names in (by_check.get(zlib.crc32(head[:length]), []) for length, by_check in heads.items()):
+                    for name in names:
+                        key = sources.generations.positions[name].key
+                        if _looks_archived(path, key) and sources.generations.is_in(name, handle):
+                            sources.track(path, key, name)
+                            names.remove(name)
+                            break
+            finally:
+                sources.files.close(handle)
+
+
+def _looks_archived(path: str, original: str) -> bool:
+    name, own = os.path.basename(path), os.path.basename(original)
+    if name == own:
+        return False
+    other_extension = os.path.splitext(name)[1] != os.path.splitext(own)[1]
+    return other_extension or families.is_dated(name) or families.around_stem(name, own) is not None
+
+
+class Search:
+    """One search for one key. `since_ms`: up to when its files were watched, if that is later than the last line."""
+
+    def __init__(self, sources: Sources, listings: Listings, key: str, since_ms: int, *, retry: bool) -> None:
+        self.incomplete = False  # a file was being moved or compressed: search again soon
+        self.missing: str | None = None  # the last generation, if no file has it
+        self.suspects: list[str] = []  # recent files that may be rotations but are not read
+        self._sources = sources
+        self._listings = listings
+        self._key = key
+        self._retry = retry
+        self._positions = sources.generations.positions
+        self._names = list(sources.generations.by_key.get(key, ()))
+        self._since_ns = max([since_ms, *(self._positions[name].seen_ms for name in self._names)]) * 1_000_000
+        self._target = resolved(sources.plain_files, key)
+        self._originals = list(dict.fromkeys(map(os.path.basename, (self._target, key))))
+        self._current = listings.of(os.path.dirname(key)).files.get(key)
+        self._located: dict[str, str | None] = {}  # by generation; None: only a descriptor is left of it
+        self._seen: dict[str, Stat] = {}
+        self._near: list[Listing] = []
+
+    @property
+    def path_exists(self) -> bool:
+        return self._current is not None
+
+    def run(self) -> None:
+        """Track every file that has unread lines of this key."""
+        self._locate(wide=False)
+        if self._is_last_missing() and self.path_exists:
+            self._locate(wide=True)
+            self._locate_among_strangers()
+        if self._names and self._names[-1] not in self._located:
+            self.missing = self._names[-1]
+        self._track_unread()
+
+    def _is_last_missing(self) -> bool:
+        return bool(self._names) and self._located.get(self._names[-1]) is None
+
+    def _locate(self, *, wide: bool) -> None:
+        folders = dict.fromkeys(map(os.path.dirname, (self._target, self._key)))
+        self._near = [listing for folder in folders for listing in self._listings.around(folder, wide=wide)]
+        for folder in folders:
+            if (error := self._listings.of(folder).error) is not None:
+                self._sources.left_out[folder] = f"{error}: rotated files cannot be found in it"
+        trackers = self._sources.trackers.of(self._key)
+        for tracker in trackers:  # so that a renamed file can be opened again
+            if not tracker.matched:
+                tracker.path = next(
+                    (each.by_id[tracker.id] for each in self._near if tracker.id in each.by_id), tracker.path
+                )
+        held = {each.generation: each.id for each in trackers}
+        for name in self._names:
+            file_id = held.get(name) or inode_of(name)
+            listing = next((each for each in self._near if file_id in each.by_id), None)
+            path = None if listing is None or file_id is None else listing.by_id[file_id]
+            if listing is not None and path is not None:
+                self._seen[path] = listing.files[path]
+            if name in held:
+                self._located[name] = path
+            elif path is not None and name not in self._located:
+                self._claim(path, [name])
+        for listing in self._near:
+            related = {path: listing.files[path] for name in self._originals for path in listing.named_after(name)}
+            self._seen.update(related)
+        for path in sorted(self._in_order(list(self._seen)), key=lambda path: not self._has_usual_name(path)):
+            if path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path):
+                self._claim(path, self._names)
+
+    def _locate_among_strangers(self) -> None:
+        strangers = {path: found for each in self._near for path, found in each.files.items() if path not in self._seen}
+        for path in sorted(strangers, key=lambda path: -strangers[path].modified_ns)[:_MOST_STRANGERS]:
+            if self._is_last_missing() and self._can_be_proven(path):
+                self._seen[path] = strangers[path]
+                self._claim(path, self._names[-1:], quiet=True)
+                if self._is_last_missing():
+                    del self._seen[path]
+
+    def _is_beside(self, path: str) -> bool:
+        return os.path.dirname(path) in map(os.path.dirname, (self._target, self._key)) and (
+            self.path_exists or self._has_usual_name(path)
+        )
+
+    def _can_be_proven(self, path: str) -> bool:
+        """Whether equal content is enough. Other programs' live logs can begin with the same lines."""
+        if not self._names or not self.path_exists:
+            return False
+        return _looks_archived(path, self._target) and self._positions[self._names[-1]].end >= _SHORTEST_PROOF
+
+    def _claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:
+        """Continue in this file, if it holds one of these generations that no other file was found to hold."""
+        sources, found = self._sources, self._seen[path]
+        wanted = [name for name in reversed(names) if self._located.get(name) is None]
+        if not wanted or found.id in sources.trackers.by_id or path in self._located.values():
+            return
+        if path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP):
+            return
+        name, size = None, 0
+        with self._reading(path, quiet=quiet):
+            name, size = self._content_of(path, wanted)
+        if name is None:
+            return
+        is_open = name in self._located  # the deleted original is still being read
+        self._located[name] = path
+        if is_open:
+            return
+        if not path.endswith(GZIP) or size > self._positions[name].end:
+            sources.track(path, self._key, name)
+        else:
+            sources.finished_gzips[name] = found
+
+    def _content_of(self, path: str, names: list[str]) -> tuple[str | None, int]:
+        """The generation that a file holds, and the file's size."""
+        sources = self._sources
+        if path.endswith(GZIP):
+            first = glance(sources.plain_files, path)
+            names = [name for name in names if has_head(name, first.head)]
+            for name in names:
+                end = self._positions[name].end
+                is_certain = head_of(name)[0] >= min(HEAD, end) and first.head[:1] != b"\0"
+                is_whole = is_certain and (first.length - end) % LENGTH_MODULUS == 0
+                if is_whole or sources.finished_gzips.get(name) == self._seen[path]:
+                    return name, end
+        if not names:
+            return None, 0
+        with self._opened(path) as (handle, found):
+            head = sources.files.pread(handle, HEAD, 0)
+            held = (name for name in names if has_head(name, head) and sources.generations.is_in(name, handle))
+            return max(held, key=lambda name: self._positions[name].end, default=None), found.size
+
+    def _track_unread(self) -> None:
+        """The rotations of which no line has been read."""
+        candidates = self._candidates(self._known_rotations())
+        for path in self._in_order(list(candidates)):
+            self._claim(path, self._names)
+        known = self._known_rotations()
+        history = self._in_order(list(known | candidates))
+        last = self._located.get(self._names[-1]) if self._names else None
+        was_rotated = self._retry or last is None or not self._is_current(last)
+        after_known = False
+        for path in history:
+            found = self._seen[path]
+            after_known |= path in known
+            if path in known or found.id in self._sources.trackers.by_id or not found.size:
+                continue
+            is_recent = found.modified_ns > self._since_ns
+            if path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP):
+                self.suspects += [path] if is_recent else []
+            elif (is_new := is_recent or (after_known and was_rotated)) or not path.endswith(GZIP):
+                with self._reading(path, quiet=not is_new):
+                    if self._is_unread(path, was_rotated=was_rotated) and is_new:
+                        self._sources.track(path, self._key, None)
+        if was_rotated and self._names and self.path_exists:
+            self.suspects += [
+                path
+                for path, found in self._seen.items()
+                if path.startswith(self._target)
+                and path not in history
+                and found.modified_ns > self._since_ns
+                and found.id not in self._sources.trackers.by_id
+                and not self._is_current(path)
+            ]
+
+    def _known_rotations(self) -> set[str]:
+        return {path for path in self._located.values() if path is not None and not self._is_current(path)}
+
+    def _candidates(self, known: set[str]) -> set[str]:
+        """The files whose names fit a scheme that this key's rotations are known to have, or a usual one."""
+        found = {path for path in self._seen if self._has_usual_name(path)}
+        if not self.path_exists and not os.path.splitext(self._key)[1][1:].isalpha():
+            return set()  # worker.1 and worker.2 are not rotations of a file that does not exist
+        schemes = set()
+        for path in known:
+            name = os.path.basename(path)
+            original = next((each for each in self._originals if families.around_stem(name, each)), "\0")
+            if self.path_exists or original != "\0":
+                schemes.add((os.path.dirname(path), original, families.scheme_of(name, original)))
+        for folder, original, scheme in schemes:
+            listing = self._listings.of(folder)
+            for path in listing.files if original == "\0" else listing.named_after(original):
+                if scheme.fullmatch(families.uncompressed(os.path.basename(path))):
+                    self._seen[path] = listing.files[path]
+                    found.add(path)
+        return {path for path in found if not self._is_current(path)}
+
+    def _has_usual_name(self, path: str) -> bool:
+        paths = (self._key, self._target)
+        if path in paths:
+            return False
+        return families.family_of(families.uncompressed(path)) in paths or (
+            families.is_dated(path) and any(name in paths for name in families.without_numbers(path))
+        )
+
+    def _is_current(self, path: str) -> bool:
+        return self._current is not None and self._seen[path].id == self._current.id
+
+    def _is_unread(self, path: str, *, was_rotated: bool) -> bool:
+        sources = self._sources
+        if path.endswith(GZIP) and families.uncompressed(path) in self._seen:
+            return False  # still being compressed
+        with self._opened(path) as (handle, found):
+            if self._is_copy_of_current(handle, found.size):
+                return False
+            others = sources.trackers.of(self._key) if path.endswith(GZIP) else []
+            if any(sources.trackers.is_copy(handle, found.size, other) for other in others):
+                return False
+            head = sources.files.pread(handle, HEAD, 0)
+            if any(self._is_older_copy(name, head, found) for name in self._names):
+                sources.older_copies[found.id] = found
+                return False
+            # A file that seems not to have been rotated may have been truncated and given the same header again.
+            return was_rotated or sources.generations.is_in(self._names[-1], handle)
+
+    def _is_copy_of_current(self, handle: int, size: int) -> bool:
+        if self._current is None:
+            return False
+        self._seen[self._key] = self._current
+        with self._opened(self._key) as (current, _):
+            return same_start(self._sources.files, handle, current, size)
+
+    def _is_older_copy(self, name: str, head: bytes, found: Stat) -> bool:
+        """Whether the file was copied from a generation before the last lines of that were written."""
+        position = self._positions[name]
+        if found.size >= position.end or head[:1] == b"\0" or not has_head(name, head):
+            return False
+        if name in self._located and found.modified_ns > position.seen_ms * 1_000_000:
+            return False
+        if head_of(name)[0] < min(_SHORTEST_HEAD, found.size):
+            return False
+        if self.missing == name:
+            self.missing = None
+        return True
+
+    def _in_order(self, paths: list[str]) -> list[str]:
+        times = {path: self._seen[path].modified_ns for path in paths if not self._is_current(path)}
+        return [*families.oldest_first(times, trust_times=True), *(path for path in paths if path not in times)]
+
+    @contextmanager
+    def _opened(self, path: str) -> Iterator[tuple[int, Stat]]:
+        handle, found = opened(self._sources.files, path)
+        try:
+            if found.id != self._seen[path].id:
+                raise FileNotFoundError(path)
+            yield handle, found
+        finally:
+            self._sources.files.close(handle)
+
+    @contextmanager
+    def _reading(self, path: str, *, quiet: bool = False) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if quiet:
+                return
+            self.incomplete |= not isinstance(error, PermissionError)
+            if not isinstance(error, FileNotFoundError) and families.uncompressed(path) not in self._seen.keys() - {
+                path
+            }:
+                self._sources.left_out[path] = error.strerror or "unreadable"

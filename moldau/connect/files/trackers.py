@@ -1,0 +1,106 @@
+"""The files that are being followed, and the bounded set of descriptors that they share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from moldau.connect.files.log_files import FileId, LogFiles, Stat
+from moldau.connect.files.positions import CHECKED, Position
+
+
+@dataclass(slots=True, eq=False)
+class Tracker:
+    """How far one file has been read."""
+
+    path: str  # where it was last seen
+    stat: Stat  # as it was last seen; that of a compressed file has the content's size
+    key: str
+    generation: str | None  # None until its first line is read
+    position: Position | None
+    active_ms: int
+    limit: int | None
+    encoding: str = "utf-8"
+    offset: int = 0
+    line_ended: bool = True  # False: `offset` is after a piece of a line
+    matched: bool = False  # whether `path` is one of the configured paths
+    exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
+
+    @property
+    def id(self) -> FileId:
+        return self.stat.id
+
+
+class Trackers:
+    """At most `most_open` of them hold a descriptor; the one that was used least recently gives it up."""
+
+    def __init__(self, files: LogFiles, most_open: int) -> None:
+        self.by_id: dict[FileId, Tracker] = {}
+        self.by_key: dict[str, dict[FileId, Tracker]] = {}
+        self.handles: dict[FileId, int] = {}
+        self._files = files
+        self._most_open = max(1, most_open)
+
+    def add(self, tracker: Tracker, handle: int) -> None:
+        self.by_id[tracker.id] = tracker
+        self.by_key.setdefault(tracker.key, {})[tracker.id] = tracker
+        self._keep(tracker.id, handle)
+
+    def remove(self, tracker: Tracker) -> None:
+        self.release(tracker)
+        del self.by_id[tracker.id], self.by_key[tracker.key][tracker.id]
+        if not self.by_key[tracker.key]:
+            del self.by_key[tracker.key]
+
+    def of(self, key: str) -> list[Tracker]:
+        return list(self.by_key.get(key, {}).values())
+
+    def handle(self, tracker: Tracker) -> int:
+        """Valid until another file is opened. Raises OSError; FileNotFoundError if the file has moved."""
+        handle = self.handles.pop(tracker.id, None)
+        if handle is None:
+            handle, found = opened(self._files, tracker.path)
+            if found.id != tracker.id:
+                self._files.close(handle)
+                raise FileNotFoundError(tracker.path)
+        self._keep(tracker.id, handle)
+        return handle
+
+    def release(self, tracker: Tracker) -> None:
+        if tracker.id in self.handles:
+            self._files.close(self.handles.pop(tracker.id))
+
+    def is_copy(self, handle: int, size: int, original: Tracker) -> bool:
+        """Whether a file of this size has the same start and end as the first `size` bytes of the original."""
+        try:
+            other = self.handle(original)
+        except OSError:
+            return False
+        return same_start(self._files, handle, other, size)
+
+    def close(self) -> None:
+        for tracker in list(self.by_id.values()):
+            self.remove(tracker)
+
+    def _keep(self, file_id: FileId, handle: int) -> None:
+        self.handles[file_id] = handle
+        if len(self.handles) > self._most_open:
+            # A file that was rotated away may have no name by which to open it again.
+            others = (self.by_id[each] for each in self.handles if each != file_id)
+            oldest = self.by_id[next(iter(self.handles))]
+            self.release(next((each for each in others if each.matched or each.exhausted), oldest))
+
+
+def same_start(files: LogFiles, one: int, other: int, size: int) -> bool:
+    """Whether the first `size` bytes of two files are equal, judging by both ends of that range."""
+    length = min(size, CHECKED)
+    return all(files.pread(one, length, at) == files.pread(other, length, at) for at in (0, size - length))
+
+
+def opened(files: LogFiles, path: str) -> tuple[int, Stat]:
+    """A descriptor and the file's state. Raises OSError, also for an incomplete gzip file."""
+    handle = files.open(path)
+    try:
+        return handle, files.fstat(handle)
+    except OSError:
+        files.close(handle)
+        raise

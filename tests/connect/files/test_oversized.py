@@ -1,0 +1,22 @@
+"""A line that is too large for a record arrives in pieces."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from moldau.connect.files.oversized import MOST_BYTES, size_of
+from moldau.connect.files.source import FileSource
+from moldau.connect.testing import MemoryTopics
+
+
+@pytest.mark.parametrize("parser", [{}, {"parser": "json"}])
+@pytest.mark.parametrize("line", ['{"a":"' + "y" * 500_000 + '"}', "\1" * 400_000], ids=["json", "escapes"])
+def test_no_value_is_too_large_and_no_text_is_lost(tmp_path: Path, parser: dict[str, str], line: str) -> None:
+    (tmp_path / "a.log").write_text(f"before\n{line}\nafter\n")
+    topics = MemoryTopics()
+    topics.run(FileSource("c", {"file": f"{tmp_path}/a.log", "topic": "t", **parser}))
+    values = [each.value for each in topics.records]
+    assert max(map(size_of, values)) <= MOST_BYTES
+    assert "".join(value["message"] if parser else value for value in values) == f"before{line}after"

@@ -1,0 +1,124 @@
+"""No line is lost or repeated under random rotation schemes, with the follower running or stopped."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+
+from moldau.connect.files.follower import Follower
+from moldau.connect.files.log_files import OsLogFiles
+from moldau.connect.files.positions import Position
+from tests.support.scale import amount
+
+SCHEMES = (
+    "app.log.{n}",
+    "app.log.20260301-12{n:04}",
+    "app-2026-03-01.{n}.log",
+    "app_{n}.log",
+    "app.log_old{n}",
+    "archive/app.{n}.log",
+    "../old/saved-{n}.txt",
+)
+
+
+def drain(follower: Follower, positions: dict[str, Position], now_ms: int) -> list[str]:
+    lines = []
+    while blocks := follower.read(now_ms):
+        for block in blocks:
+            positions[block.generation] = block.position(now_ms)
+            lines += block.texts()
+    return lines
+
+
+@pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=80, prove=5000)))
+def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    for name in ("logs/archive", "old", "links"):
+        (tmp_path / name).mkdir(parents=True)
+    log, scheme = tmp_path / "logs/app.log", rng.choice(SCHEMES)
+    copies, compresses, most_files = rng.random() < 0.5, rng.random() < 0.4, rng.choice([1, 500])
+    (tmp_path / "links/web.log").symlink_to(log)
+    pattern = f"{tmp_path}/" + rng.choice(["logs/app.log", "links/*.log", "logs/*.log", "logs/*", "**/*"])
+    written: list[str] = []
+    positions: dict[str, Position] = {}
+
+    def write(now_s: int) -> None:
+        lines = [f"line {len(written) + n} of the program that is followed" for n in range(rng.randint(1, 4))]
+        written.extend(lines)
+        for path, text in ((log, "\n".join(lines)), (log.with_name("app-errors.log"), "another program")):
+            with path.open("a") as file:
+                file.write(f"{text}\n")
+            os.utime(path, (now_s, now_s))
+
+    write(1)
+    follower = Follower(OsLogFiles(), [], [], {}, patterns=[pattern], most_files=most_files)
+    found = drain(follower, positions, 1500)
+    for step in range(1, 16):
+        now_s = 100 * step
+        if rng.random() < 0.5:
+            rotated = log.parent / scheme.format(n=step)
+            if copies:
+                shutil.copy2(log, rotated)
+                os.truncate(log, 0)
+            else:
+                log.rename(rotated)
+            if compresses:
+                Path(f"{rotated}.gz").write_bytes(gzip.compress(rotated.read_bytes()))
+                shutil.copystat(rotated, f"{rotated}.gz")
+                rotated.unlink()
+        write(now_s)
+        if rng.random() < 0.3:
+            follower.close()
+            follower = Follower(OsLogFiles(), [], [], positions, patterns=[pattern], most_files=most_files)
+        if rng.random() < 0.4 or step == 15:
+            found += drain(follower, positions, now_s * 1000 + 500)
+            if rng.random() < 0.5:  # idle for long enough to release descriptors
+                found += drain(follower, positions, now_s * 1000 + 70_000)
+    follower.close()
+    others = found.count("another program")
+    assert others == (0 if pattern.endswith(("app.log", "links/*.log")) else 16)
+    assert [line for line in found if line != "another program"] == written, (
+        pattern,
+        scheme,
+        copies,
+        compresses,
+        most_files,
+    )
+
+
+def run(folder: Path, pattern: str, positions: dict[str, Position]) -> tuple[list[str], dict[str, str]]:
+    follower = Follower(OsLogFiles(), [], [], positions, patterns=[f"{folder}/{pattern}"], once=True)
+    lines = drain(follower, positions, 1)
+    follower.close()
+    return lines, follower.left_out
+
+
+def test_numbered_files_with_equal_lines_are_not_rotations(tmp_path: Path) -> None:
+    positions: dict[str, Position] = {}
+    for name in ("10.0.0.1", "10.0.0.2", "worker.1", "worker.2"):
+        (tmp_path / name).write_text("started\n")
+        assert run(tmp_path, "*", positions)[0] == ["started"]
+    assert len({position.key for position in positions.values()}) == 4
+
+
+def test_content_that_is_gone_is_reported(tmp_path: Path) -> None:
+    positions: dict[str, Position] = {}
+    (tmp_path / "a.log").write_text("one\n")
+    run(tmp_path, "*.log", positions)
+    (tmp_path / "a.log").write_text("other\n")
+    lines, left_out = run(tmp_path, "*.log", positions)
+    assert (lines, list(left_out)) == (["other"], [f"{tmp_path}/a.log after byte 4"])
+
+
+def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
+    positions: dict[str, Position] = {}
+    with (tmp_path / "a.log").open("wb", buffering=0) as log:
+        for text in ("x" * 9000, "a \0 in a line", "third"):
+            os.truncate(log.name, 0)
+            log.write(f"{text}\n".encode())
+            assert [run(tmp_path, "*.log", positions)[0] for _ in range(2)] == [[text], []]
