@@ -13,6 +13,7 @@ from moldau.cli.cluster_nodes import NODE_ID, join, leave
 from moldau.cli.errors import CliError, Exit, describe
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
+from moldau.client import replica_health
 from moldau.client.admin import Cluster, ClusterDescription
 from moldau.client.config import Connection
 from moldau.client.wire_admin import Quorum
@@ -67,7 +68,7 @@ def brokers(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
-    """Say whether every partition has a leader and all its replicas, and every controller is there.
+    """Say whether every partition has a leader and all its replicas, undamaged, and every controller is there.
 
     Exits 6 when something is wrong.
     """
@@ -208,22 +209,28 @@ def _health(connection: Connection) -> dict[str, Any]:
     silent = [each.id for each in voters if not 0 <= each.silent_ms <= _SILENT_MS]
     alive = {broker.id for broker in found.brokers}
     leaderless, under_replicated, partitions = [], [], 0
+    not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
+    damaged = replica_health.damaged_replicas(connection)
     for topic in admin.topics():
         for part in topic.partitions:
             partitions += 1
             name = f"{topic.name}-{part.id}"
             if part.leader not in alive:
                 leaderless.append(name)
+                if part.leader < 0 and alive.intersection(part.replicas):
+                    not_eligible.append({"topic": topic.name, "partition": part.id})
             elif len(part.isr) < len(part.replicas):
                 under_replicated.append(name)
     return {
-        "healthy": not leaderless and not under_replicated and not silent and controller >= 0,
+        "healthy": not leaderless and not under_replicated and not damaged and not silent and controller >= 0,
         "brokers": len(alive),
         "controller": controller,
         "partitions": partitions,
         "leaderless": leaderless,
         "under_replicated": under_replicated,
         "silent_controllers": silent,
+        "damaged": [asdict(each) for each in damaged],
+        "no_eligible_leader": not_eligible,
     }
 
 
@@ -240,6 +247,11 @@ def _health_page(item: dict[str, Any]) -> Iterator[str]:
         yield "  no controller leads: more than half of them have to run"
     for name in item["leaderless"]:
         yield f"  without a leader: {name}"
+    if not_eligible := item["no_eligible_leader"]:
+        only = not_eligible[0] if len(not_eligible) == 1 else {}
+        yield f"    -> {replica_health.unclean_election_hint(**only)}"
+    for each in item["damaged"]:
+        yield f"  damaged: {replica_health.DamagedReplica(**each)}"
     for name in item["under_replicated"]:
         yield f"  under-replicated: {name}"
     for id in item["silent_controllers"]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import ipaddress
 import time
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -19,6 +19,7 @@ from moldau.client.admin import Cluster
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnosis import STEP_S, connect, disk_trouble, tls_problem
 from moldau.client.errors import Unreachable
+from moldau.client.replica_health import DamagedReplica, compacted_topics, damaged_replicas, unclean_election_hint
 from moldau.client.wire import Brokers
 from moldau.client.wire_admin import log_directories
 from moldau.core.base.errors import MoldauError
@@ -79,7 +80,11 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[Finding]:
     )
     yield protocol(connection)
     yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
-    yield from partitions(metadata.topics, len(brokers))
+    yield from partitions(metadata.topics, len(brokers), {broker.id for broker in brokers})
+    yield from single_replicas(metadata.topics, len(brokers))
+    yield from damage(damaged_replicas(connection))
+    lagging = out_of_sync(metadata.topics)
+    yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
     if write:
         yield from round_trip(connection)
@@ -150,15 +155,17 @@ def is_local(host: str) -> bool:
 # -- partitions
 
 
-def partitions(topics: Any, brokers: int) -> Iterator[Finding]:
+def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> Iterator[Finding]:
     """Leaders and replicas, by the cluster's own word. `topics`: confluent-kafka's TopicMetadata by name."""
     every = [(name, part) for name, topic in topics.items() for part in topic.partitions.values()]
     leaderless = [f"{name}-{part.id}" for name, part in every if part.leader < 0]
     behind = [f"{name}-{part.id}" for name, part in every if len(part.isrs) < len(part.replicas)]
     if leaderless:
-        yield Finding(
-            "partitions", Status.FAIL, f"without a leader: {some(leaderless)}", "start the brokers they are on"
-        )
+        stuck = [(name, part.id) for name, part in every if part.leader < 0 and not running.isdisjoint(part.replicas)]
+        hint = "start the brokers they are on"
+        if stuck:
+            hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
+        yield Finding("partitions", Status.FAIL, f"without a leader: {some(leaderless)}", hint)
     if behind:
         yield Finding(
             "partitions", Status.WARN, f"replicas out of sync: {some(behind)}", "look at the brokers they are on"
@@ -174,6 +181,44 @@ def partitions(topics: Any, brokers: int) -> Iterator[Finding]:
             None if fewest >= REPLICAS_WANTED else Status.WARN,
             "groups stop with the one broker: raise its replication",
         )
+
+
+def single_replicas(topics: Any, brokers: int) -> Iterator[Finding]:
+    """Topics that have only one replica although the cluster has several brokers."""
+    single = [
+        name for name, topic in topics.items() if any(len(part.replicas) == 1 for part in topic.partitions.values())
+    ]
+    if single and brokers > 1:
+        hint = "they stop with their broker and are lost with its disk: add replicas with `moldau reassign`"
+        yield Finding("replication", Status.WARN, f"topics with one replica on {brokers} brokers: {some(single)}", hint)
+
+
+def damage(replicas: Sequence[DamagedReplica]) -> Iterator[Finding]:
+    """Replicas with a damaged or missing segment."""
+    if replicas:
+        hint = (
+            "a broker copies the partition again once another replica is in sync; if none has the records, stop the "
+            "broker and accept the loss with `moldau log repair`"
+        )
+        yield Finding("damaged replicas", Status.FAIL, some([str(each) for each in replicas]), hint)
+
+
+def out_of_sync(topics: Any) -> dict[str, set[int]]:
+    """The brokers with a replica that is out of sync, by topic."""
+    found = {
+        name: {id for part in topic.partitions.values() for id in part.replicas if id not in part.isrs}
+        for name, topic in topics.items()
+    }
+    return {name: ids for name, ids in found.items() if ids}
+
+
+def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator[Finding]:
+    """Compacted topics whose tombstones and transaction markers are kept for a replica that is out of sync."""
+    if compacted:
+        ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
+        found = f"held up in {some(list(compacted))}: tombstones and transaction markers stay until all are in sync"
+        hint = f"bring back broker {ids}, or move its replicas away with `moldau reassign plan --without ID`"
+        yield Finding("compaction", Status.WARN, found, hint)
 
 
 def log_dirs(connection: Connection) -> Finding:

@@ -10,7 +10,7 @@ import pytest
 from moldau.cli import cluster as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client import wire_admin
+from moldau.client import replica_health, wire_admin
 from moldau.client.admin import Partition, Topic
 from moldau.client.errors import LoginFailed, NotListening
 from moldau.client.wire_admin import LogDirectory, Quorum, Replica, ServedApi
@@ -27,6 +27,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster({"t": topic(Partition(0, 1, (1, 2), (1, 2)))})
     monkeypatch.setattr(commands, "Cluster", made)
     monkeypatch.setattr(wire_admin, "quorum", lambda _: quorum_of(0))
+    monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
     return made
 
 
@@ -52,8 +53,27 @@ def test_health(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> Non
     assert capsys.readouterr().out.splitlines() == [
         "NOT healthy  brokers 2  controller 1  partitions 2",
         "  without a leader: t-0",
+        "    -> no running replica is known to have all records: start the other brokers, or accept a possible loss "
+        "with `moldau cluster elect --unclean --topic t --partition 0`",
         "  under-replicated: t-1",
     ]
+
+
+def test_no_unclean_election_is_suggested_while_no_replica_runs(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster.held["t"] = topic(Partition(0, -1, (7,), (7,)))
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines()[1:] == ["  without a leader: t-0"]
+
+
+def test_a_damaged_replica_is_not_healthy(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    damaged = [replica_health.DamagedReplica(2, "t", 0, "offsets 5 to 9 are missing")]
+    monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: damaged)
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines()[1:] == ["  damaged: t-0 on broker 2: offsets 5 to 9 are missing"]
 
 
 def test_a_controller_that_is_gone_is_not_healthy(

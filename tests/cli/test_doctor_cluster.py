@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from moldau.cli import doctor_cluster
 from moldau.cli.doctor_cluster import Broker, addresses, cluster, is_local, log_dirs, partitions, protocol, skew, some
 from moldau.cli.doctor_findings import Status
 from moldau.client.config import Connection
@@ -116,6 +117,30 @@ def topic(*parts: tuple[int, list[int], list[int]]) -> Any:
         for index, (leader, replicas, isrs) in enumerate(parts)
     }
     return SimpleNamespace(partitions=found)
+
+
+def test_an_unclean_election_is_named_where_a_replica_runs() -> None:
+    topics = {"t": topic((-1, [1, 2], [1]))}
+    assert "`moldau cluster elect --unclean --topic t --partition 0`" in next(partitions(topics, 1, {2})).hint
+    assert "unclean" not in next(partitions(topics, 1, {3})).hint
+
+
+def test_one_replica_is_a_warning_only_in_a_cluster() -> None:
+    topics = {"single": topic((1, [1], [1])), "safe": topic((1, [1, 2], [1, 2]))}
+    (found,) = doctor_cluster.single_replicas(topics, 2)
+    assert (found.status, found.found) == (Status.WARN, "topics with one replica on 2 brokers: single")
+    assert list(doctor_cluster.single_replicas(topics, 1)) == []
+
+
+def test_compaction_that_waits_for_a_replica() -> None:
+    topics = {"table": topic((1, [1, 2], [1])), "events": topic((1, [1, 3], [1])), "fine": topic((1, [1], [1]))}
+    lagging = doctor_cluster.out_of_sync(topics)
+    assert lagging == {"table": {2}, "events": {3}}
+    (found,) = doctor_cluster.compaction(lagging, {"table"})
+    assert found.status is Status.WARN
+    assert found.found.startswith("held up in table:")
+    assert "broker 2," in found.hint
+    assert list(doctor_cluster.compaction(lagging, set())) == []
 
 
 def test_partitions() -> None:

@@ -11,6 +11,7 @@ from moldau.core.log.cleaning.job import Failed, Job, Report
 from moldau.core.log.cleaning.manager import LogCleaner
 from moldau.core.log.cleaning.round import Round
 from moldau.core.log.config import DirectoryConfig, LogConfig
+from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producers import Duplicate
 from moldau.core.protocol.batch import NO_PRODUCER, Producer, Record, RecordBatch
@@ -61,7 +62,7 @@ class LocalChild:
         try:
             report = next(self._reports, None)
         except CorruptData as error:
-            report = Failed(str(error), corrupt=True)
+            report = Failed(str(error), corrupt=True, damaged=isinstance(error, DamagedSegment))
         except OSError as error:
             report = Failed(str(error), corrupt=False)
         if report is None:

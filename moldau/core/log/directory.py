@@ -34,7 +34,7 @@ from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.log.cutting import cut_files, segment_paths, unlink_all
 from moldau.core.log.epoch_files import EpochFiles
 from moldau.core.log.long_cuts import Around, cut
-from moldau.core.log.opening import forget_others, partition_directories, read_meta, take_lock
+from moldau.core.log.opening import forget_others, partition_directories, read_meta, read_offsets, take_lock
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.points import (
     NEVER,
@@ -101,6 +101,8 @@ class LogDirectory:
         self.siblings: Sequence[str] = ()  # the broker's other log directories
         self.unfinished: list[Key] = []  # partitions that were on their way here when the last run ended
         self.arriving: set[PartitionLog] = set()  # those that are about to live here
+        self.damaged_copies: dict[tuple[bytes, int], str] = {}  # old files of replicas under repair, by topic id
+        self.vanished: dict[Key, int] = {}  # end offsets of partitions whose directory went since the clean shutdown
         self.cordoned = False  # it gets no new partitions
         self._call_soon = call_soon
         self.writer = LogWriter(files, clock, config, workers.write, call_soon)
@@ -186,6 +188,10 @@ class LogDirectory:
             self._files.sync_directory(self.path)
         found = partition_directories(self._files, self.path, self.siblings)
         self.unfinished = found.unfinished
+        self.damaged_copies = found.damaged
+        if self.clean:
+            ends = read_offsets(self._files, self.path, names.RECOVERY_POINTS_FILE)
+            self.vanished = {key: ends[key] for key in ends.keys() - {*found.keys, *found.undecided} if ends[key]}
         for path in found.left:
             if self.reserve.given_up:
                 remove_tree(self._files, path)  # what follows may need the room
@@ -341,6 +347,34 @@ class LogDirectory:
         if not self.offline:
             self._discard(log)
             self.erase_offsets(log, pointed=pointed)
+
+    def keep_damaged_copy(self, log: PartitionLog) -> None:
+        """Move the files of `log` to where they stay until `remove_damaged_copy`. The caller deletes the log next.
+
+        If a repair is under way already, its older and more complete files are the ones to keep. Raises OSError.
+        """
+        key = (log.topic_id, log.partition)
+        if key in self.damaged_copies:
+            return
+        target = f"{self.path}/{names.damaged_directory(log.topic, log.partition, log.topic_id)}"
+        log.fence()
+        self._files.make_directory(log.directory)
+        self._files.rename(log.directory, target)
+        self._files.sync_directory(self.path)
+        self.damaged_copies[key] = target
+
+    def remove_damaged_copy(self, key: tuple[bytes, int]) -> None:
+        """Remove the old files of a replica, given by topic id and partition, if there are any."""
+        path = self.damaged_copies.pop(key, None)
+        if path is None:
+            return
+        target = f"{self.path}/{names.deleted_directory('damaged', key[1], self.random(16))}"
+        try:
+            self._files.rename(path, target)
+        except OSError as error:
+            logger.warning("%s stays until the next start: %s", path, error)
+        else:
+            self.removals.tree(target, 0)
 
     def renew_log(self, log: PartitionLog, offset: int) -> PartitionLog:
         """An empty log that begins at `offset`, in the place of `log`. Blocks. Raises OSError.

@@ -8,6 +8,7 @@ Lives here: making and parsing names. Nothing here looks at a disk.
     <log dir>/orders-0.4e1c...-future/        a copy that grows until the partition lives here: see `copying.py`
     <log dir>/orders-0.4e1c...-moved/         a partition that lives in another log directory by now (ours alone)
     <log dir>/orders-0.4e1c...-stray/         a partition that the metadata does not know, left to the operator
+    <log dir>/orders-0.<topic id>-damaged/    the old files of a replica that is being copied again (ours alone)
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ SWAP_SUFFIX = ".swap"
 EPOCHS_FILE = "leader-epoch-checkpoint"
 PARTITION_FILE = "partition.metadata"
 VERSIONS_FILE = "moldau-versions"
+DAMAGE_FILE = "moldau-damaged"
 META_FILE = "meta.properties"
 RECOVERY_POINTS_FILE = "recovery-point-offset-checkpoint"
 START_OFFSETS_FILE = "log-start-offset-checkpoint"
@@ -46,6 +48,8 @@ DELETE_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 FUTURE_SUFFIX = "-future"
 MOVED_SUFFIX = "-moved"
+DAMAGED_SUFFIX = "-damaged"
+_DAMAGED = re.compile(r".+-(\d{1,10})\.([0-9a-f]{32})-damaged")
 _DELETED = re.compile(r".+-\d+\.[0-9a-f]{32}-delete")
 _MOVING = re.compile(r"([a-zA-Z0-9._-]+)-(\d{1,10})\.[0-9a-f]{32}(-future|-moved)")
 _PARTITION = re.compile(r"([a-zA-Z0-9._-]+)-(\d{1,10})")
@@ -91,6 +95,18 @@ def stray_directory(topic: str, partition: int, unique: bytes) -> str:
     """The name a partition's directory gets when the metadata does not know it; `unique` is 16 random bytes."""
     suffix = f"-{partition}.{unique.hex()}{STRAY_SUFFIX}"
     return topic[: NAME_MAX - len(suffix)] + suffix
+
+
+def damaged_directory(topic: str, partition: int, topic_id: bytes) -> str:
+    """The name of a damaged replica's directory while the replica is copied again."""
+    suffix = f"-{partition}.{topic_id.hex()}{DAMAGED_SUFFIX}"
+    return topic[: NAME_MAX - len(suffix)] + suffix
+
+
+def parse_damaged_directory(name: str) -> tuple[bytes, int] | None:
+    """Topic id and partition of a name from `damaged_directory`."""
+    match = _DAMAGED.fullmatch(name)
+    return None if match is None else (bytes.fromhex(match[2]), int(match[1]))
 
 
 def segment_file(base_offset: int, suffix: str) -> str:

@@ -87,6 +87,7 @@ class FoundDirectories(NamedTuple):
     left: list[str]
     unfinished: list[Key]
     undecided: list[Key]
+    damaged: dict[tuple[bytes, int], str]  # paths of damaged copies, by topic id and partition
 
 
 def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> FoundDirectories:
@@ -94,7 +95,7 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
 
     `siblings`: the broker's other log directories, where a partition may live that was about to leave this one.
     """
-    found = FoundDirectories([], [], [], [])
+    found = FoundDirectories([], [], [], [], {})
     for name in files.list(root):
         path = f"{root}/{name}"
         if not files.is_directory(path):
@@ -111,6 +112,8 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
                 _finish_move(files, path, (topic, partition), [root, *siblings], found)
         elif names.is_deleted_directory(name):
             found.left.append(path)
+        elif (damaged := names.parse_damaged_directory(name)) is not None:
+            found.damaged[damaged] = path
         elif name.endswith(names.STRAY_SUFFIX):
             logger.warning("%s is left alone: no topic had this partition; delete it if nobody misses it", path)
         elif name != "lost+found":

@@ -135,6 +135,7 @@ class PartitionLog(StoredLog):
         "snapshots",
         "topic",
         "topic_id",
+        "under_replicated",
         "unindexed",
         "unmade",
         "unsynced",
@@ -163,6 +164,7 @@ class PartitionLog(StoredLog):
         self.offline = False
         self.deleted = False
         self.replicated_offset = LONG_MAX  # up to where all in-sync replicas have it; no limit for an only replica
+        self.under_replicated = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
         self.last_watermark = 0  # the high watermark in the log's last role here, or of the last run's checkpoint
         self.least_end = LONG_MAX  # the least offset where it was cut, since whoever wants to know has looked
         self.append_time = NO_TIMESTAMP  # what LogAppendTime gave the last batch; -1 with CreateTime
@@ -370,11 +372,13 @@ class PartitionLog(StoredLog):
 
     def offset_for_timestamp(self, timestamp: int, upto: int) -> Found | None:
         """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
-        return times.first_since(self, timestamp, upto)
+        with self.noting_damage():
+            return times.first_since(self, timestamp, upto)
 
     def max_timestamp(self, upto: int) -> Found | None:
         """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData."""
-        return times.newest(self, upto)
+        with self.noting_damage():
+            return times.newest(self, upto)
 
     def cut_to(self, offset: int) -> None:
         """Do as `truncate_to`, but have a long cut go on in the background, while there is a `long_cut`.

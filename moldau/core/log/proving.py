@@ -2,8 +2,8 @@
 
 A batch's checksum does not cover its offset, and a disk may forget a bit of what it holds for years: so what a segment
 held when it was loaded is served only after its checksums and the order of its offsets were looked at once. What this
-process wrote itself needs no proof. A broken batch is never served, nor what stands behind it in its segment: `moldau
-log repair` makes that readable again, once somebody has decided that it may be lost.
+process wrote itself is checked only for followers that catch up. A broken batch is never served, nor what follows it in
+its segment. The log is then marked as damaged: see `damage.py`.
 
 Checks block and burn CPU: they run on the pool for cold reads, and let go of the GIL with each small piece they read.
 """
@@ -11,6 +11,7 @@ Checks block and burn CPU: they run on the pool for cold reads, and let go of th
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
@@ -35,9 +36,11 @@ class Range(NamedTuple):
 class Proof:
     """What is known of the first `below` bytes of one segment. Changed by replacing, so that any thread may look."""
 
-    __slots__ = ("_ranges", "below", "broken_at")
+    __slots__ = ("_ranges", "below", "broken_at", "on_broken")
 
-    def __init__(self, below: int) -> None:
+    def __init__(self, below: int, on_broken: Callable[[str, int], None] | None = None) -> None:
+        """`on_broken` is called on any thread, with the problem and the offset at which the segment ends."""
+        self.on_broken = on_broken
         self.below = below
         self.broken_at: int | None = None
         self._ranges: tuple[Range, ...] = ()
@@ -96,6 +99,8 @@ class Unproven(NamedTuple):
             proof.broken_at = good if proof.broken_at is None else min(good, proof.broken_at)
             text = f"{self.path}: at byte {good}: {problem}"
             logger.error("%s: nothing from there on is served; see `moldau log verify` and `moldau log repair`", text)
+            if proof.on_broken is not None:
+                proof.on_broken(text, self.limit)
             raise CorruptData(text)
 
     def _successor(self, files: Files, handle: int, position: int, next_offset: int) -> str | None:

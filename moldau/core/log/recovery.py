@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
@@ -22,6 +23,7 @@ from moldau.core.base.options import LONG_MAX
 from moldau.core.log import transactions
 from moldau.core.log.checkpoints import decode_epochs, decode_partition_metadata
 from moldau.core.log.cutting import segment_paths, unlink_all
+from moldau.core.log.damage import Kind, load_damage, missing
 from moldau.core.log.epochs import LeaderEpochs
 from moldau.core.log.headers import (
     BASE_OFFSET,
@@ -38,6 +40,7 @@ from moldau.core.log.names import (
     EPOCHS_FILE,
     INDEX_SUFFIX,
     LOG_SUFFIX,
+    METADATA_TOPIC,
     PARTITION_FILE,
     SNAPSHOT_SUFFIX,
     SWAP_SUFFIX,
@@ -102,6 +105,9 @@ class Loader:
         self._segments: list[Segment] = []
         self._from_disk: Segment | None = None  # the cache has nothing of it that the disk does not have
         self._start = 0  # where what is to be checked of that segment begins
+        self._cleaned = hints.cleaned
+        self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
+        self._lost_segments: list[int] = []  # base offsets of segments whose indexes describe records that are gone
         self.result = Recovered()
 
     def prepare(self) -> None:
@@ -149,14 +155,35 @@ class Loader:
             if scan.problem is not None:
                 self._give_up_room(before, scan, segments[first].base_offset)
             self._seal(before)
+        first_written = self._epochs.entries[0][1] if self._epochs.entries else LONG_MAX
         end, segments = self._scan(segments, first)
         self._finish(segments, end)
+        if self._checks_losses:
+            self._find_losses(max(first_written, self._start_offset or 0))
         for segment in log.segments:
-            segment.proof = Proof(segment.size) if segment.size else None
+            segment.proof = Proof(segment.size, log.mark_damaged) if segment.size else None
         last = log.segments[-1]
         if last.size and self._files.modified_ms(last.path()) < silent_before_ms:
             log.producers.clear_silent()
         return self.result
+
+    def _find_losses(self, expected_start: int) -> None:
+        """Compare the loaded log with what checkpoints and indexes say it held. Raises OSError."""
+        log = self._log
+        log.damage = load_damage(self._files, log.directory)
+        if log.end_offset < self._synced:
+            log.mark_missing(missing(Kind.TAIL, log.end_offset, self._synced))
+        if expected_start < log.start_offset:
+            log.mark_missing(missing(Kind.HEAD, expected_start, log.start_offset))
+        for segment, following in pairwise(log.segments):
+            base, limit = segment.base_offset, following.base_offset
+            end = segment.end_offset() if segment.size else base
+            if end is None or end >= limit:
+                continue  # a batch that is not whole is found when it is read
+            if any(base <= lost < limit for lost in self._lost_segments):
+                log.mark_missing(missing(Kind.GAP, end, limit))
+            elif segment.size and limit > max(self._cleaned, log.start_offset):
+                log.gaps += ((end, limit),)
 
     def _list_directory(self) -> None:
         log = self._log
@@ -176,6 +203,8 @@ class Loader:
         for name in found:  # a crash came between the removal of a segment's log and that of its indexes
             parsed = parse_segment_file(name)
             if parsed is not None and parsed[1] in INDEX_SUFFIXES and parsed[0] not in self._found[LOG_SUFFIX]:
+                if self._clean:  # no removal was interrupted
+                    self._lost_segments.append(parsed[0])
                 unlink_all(self._files, [f"{log.directory}/{name}"])
 
     def _load_topic_id(self, path: str) -> None:
@@ -208,7 +237,10 @@ class Loader:
 
     def _load_sealed(self, segment: Segment) -> None:
         """A segment below the point: its indexes are taken as they are if they can be."""
-        if segment.offsets.load() and segment.times.load() and self._sane(segment):
+        loaded = segment.offsets.load() and segment.times.load()
+        if loaded and self._clean and not segment.size and segment.times.last is not None:
+            self._lost_segments.append(segment.base_offset)
+        if loaded and self._sane(segment):
             last = segment.times.last
             if last is not None:
                 segment.max_timestamp, segment.max_timestamp_offset = last

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 import google_crc32c
 
-from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.log.aborted import AbortedIndex
 from moldau.core.log.config import LogConfig
+from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, MAGIC_BYTE, MAX_TIMESTAMP, BatchScan
 from moldau.core.log.index import OffsetIndex, TimeIndex
 from moldau.core.log.names import (
@@ -223,8 +223,21 @@ class Segment:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= offset:
                 return position
         if scan.problem is not None:
-            raise CorruptData(f"{self.path()}: at byte {scan.position}: {scan.problem}")
+            raise DamagedSegment(f"{self.path()}: at byte {scan.position}: {scan.problem}")
         return None
+
+    def end_offset(self) -> int | None:
+        """The offset after its last batch; None if no whole batch ends the file. Leaves it closed. Raises OSError."""
+        entry = self.offsets.last
+        file = self.borrowed()
+        try:
+            start = entry[1] if entry is not None else 0
+            scan = BatchScan(self._files, file.handle, start, self.size, check=False, next_offset=self.base_offset)
+            for _ in scan:
+                pass
+        finally:
+            file.release()
+        return scan.next_offset if scan.problem is None else None
 
     def _fits(self, entry: tuple[int, int]) -> bool:
         """Whether a batch with the entry's last offset stands where the entry says."""

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 import google_crc32c
 
-from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.files import Files
+from moldau.core.log.damage import Damage, DamagedSegment, Kind, save_damage
 from moldau.core.log.epochs import LeaderEpochs
 from moldau.core.log.headers import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, PREFIX
+from moldau.core.log.names import DAMAGE_FILE
 from moldau.core.log.proving import Proof, Unproven
 from moldau.core.log.segment import FileSlice, OpenFile, Segment
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM
@@ -35,9 +38,11 @@ class StoredLog:
     __slots__ = (
         "_opened",
         "_positions",
+        "damage",
         "directory",
         "end_offset",
         "files",
+        "gaps",
         "leader_epochs",
         "segments",
         "start_offset",
@@ -61,6 +66,51 @@ class StoredLog:
         # others that read the same. None of them must search for it.
         self._positions: dict[int, Place] = {}
         self._opened: list[Segment] = []
+        self.damage: Damage | None = None
+        # Offsets between segments that the start found unaccounted for. They are damage unless the topic is compacted.
+        self.gaps: tuple[tuple[int, int], ...] = ()
+
+    def mark_damaged(self, reason: str, below: int | None = None) -> None:
+        """A batch below that offset (default: the log end) cannot be read. May be called on any thread."""
+        if self.damage is None:
+            self.damage = Damage(Kind.CORRUPT, self.start_offset, self.end_offset if below is None else below, reason)
+
+    def mark_missing(self, damage: Damage) -> None:
+        """Records are missing. This is remembered across restarts, and several losses count as one range. Blocks."""
+        known = self.damage
+        if known is not None and known.kind is not Kind.CORRUPT:
+            kind = next(each for each in (Kind.TAIL, Kind.HEAD, Kind.GAP) if each in (known.kind, damage.kind))
+            damage = Damage(kind, min(known.start, damage.start), max(known.end, damage.end), known.reason)
+        if damage != known:
+            self.damage = damage
+            save_damage(self.files, self.directory, damage)
+
+    def forget_expired_damage(self) -> None:
+        """The log is healthy again once the damaged offsets are deleted."""
+        if self.damage is not None and self.damage.expired(self.start_offset):
+            self.clear_damage()
+
+    def clear_damage(self) -> None:
+        """Stop treating the log as damaged."""
+        self.damage = None
+        with suppress(OSError):
+            self.files.unlink(f"{self.directory}/{DAMAGE_FILE}")
+
+    @contextmanager
+    def noting_damage(self) -> Iterator[None]:
+        """Mark the log as damaged if the block raises CorruptData because of a segment's bytes."""
+        try:
+            yield
+        except DamagedSegment as error:
+            self.mark_damaged(str(error))
+            raise
+
+    def verify_before_serving(self, offset: int, *, again: bool) -> None:
+        """Have the segment with `offset` checked before it is served; with `again`, even if it was checked before."""
+        segment = self.segment_of(offset)
+        proof = segment.proof
+        if segment.size and (proof is None or (proof.broken_at is None and (again or proof.below < segment.size))):
+            segment.proof = Proof(segment.size, self.mark_damaged)
 
     @property
     def size(self) -> int:
@@ -114,7 +164,7 @@ class StoredLog:
             piece.length = max(0, proof.broken_at - start)
             if not piece.length:
                 piece.release()
-                raise CorruptData(f"{segment.path()}: broken from byte {proof.broken_at} on")
+                raise DamagedSegment(f"{segment.path()}: broken from byte {proof.broken_at} on")
             end = proof.broken_at
         if proof.covers(start, end):
             return piece
@@ -133,6 +183,10 @@ class StoredLog:
 
         Raises CorruptData when one does not match its checksum, OSError when it cannot be read.
         """
+        with self.noting_damage():
+            yield from self._batches(from_offset, upto)
+
+    def _batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
         offset = max(from_offset, self.start_offset)
         while offset < upto:
             piece = self.read(offset, REPLAY_CHUNK, upto=upto, at_least_one=True)
@@ -151,14 +205,14 @@ class StoredLog:
                 first = header[BASE_OFFSET]
                 last = first + header[LAST_OFFSET_DELTA]
                 if google_crc32c.value(data[start + CRC_FROM : end]) != header[CHECKSUM]:
-                    raise CorruptData(f"{self.directory}: the batch at offset {first} does not match its checksum")
+                    raise DamagedSegment(f"{self.directory}: the batch at offset {first} does not match its checksum")
                 if (start and first < offset) or not offset <= last < upto:
-                    raise CorruptData(f"{self.directory}: offset {first} stands where {offset} was expected")
+                    raise DamagedSegment(f"{self.directory}: offset {first} stands where {offset} was expected")
                 offset = last + 1
                 yield data[start:end]
                 start = end
             if start == 0:
-                raise CorruptData(f"{self.directory}: no whole batch stands at offset {offset}")
+                raise DamagedSegment(f"{self.directory}: no whole batch stands at offset {offset}")
 
     def end_offset_for(self, epoch: int, current: int) -> tuple[int, int]:
         """What OffsetForLeaderEpoch answers; see `LeaderEpochs.end_offset_for`. `current` is the leader's epoch."""
@@ -255,7 +309,15 @@ class StoredLog:
         """The segment's file; of sealed segments only the few used last stay open."""
         if segment.file is None and segment is not self.segments[-1]:
             self._keep_open(segment)
+            self._check_size(segment)
         return segment.opened()
+
+    def _check_size(self, segment: Segment) -> None:
+        """Notice a closed segment that was removed or truncated while the broker runs. Raises OSError."""
+        if self.files.size(segment.opened().handle) < segment.size and segment in self.segments:
+            segment.proof = Proof(segment.size)
+            segment.proof.broken_at = 0
+            self.mark_damaged(f"{segment.path()} is missing or truncated", self._following(segment).base_offset)
 
     def _keep_open(self, segment: Segment) -> None:
         self._opened.append(segment)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from typing import NamedTuple
 
-from moldau.core.base.errors import CorruptData
+from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import (
     ATTRIBUTES,
     BASE_OFFSET,
@@ -87,7 +87,7 @@ def timestamp_from(log: StoredLog, offset: int) -> int | None:
         finally:
             file.release()
         if scan.problem is not None:
-            raise CorruptData(f"{segment.path()}: at byte {scan.position}: {scan.problem}")
+            raise DamagedSegment(f"{segment.path()}: at byte {scan.position}: {scan.problem}")
     return None
 
 

@@ -5,13 +5,16 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, StorageError
 from moldau.core.base.files import Files, OsFiles
+from moldau.core.log.damage import load_damage
 from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, MAX_TIMESTAMP, RECORD_COUNT, BatchScan
 from moldau.core.log.index import OffsetIndex, SparseIndex, TimeIndex
 from moldau.core.log.names import (
+    DAMAGE_FILE,
     INDEX_SUFFIX,
     LOCK_FILE,
     LOG_SUFFIX,
@@ -78,6 +81,9 @@ def check(path: str, files: Files) -> Checked:
         next_offset = _check_segment(found, base, max(base, next_offset), files, last=last)
         if found.cut is not None:
             break
+    damage = load_damage(files, path)
+    if damage is not None:
+        found.problems.append(Problem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
     found.start = found.segments[0]
     found.end = next_offset
     return found
@@ -98,12 +104,26 @@ def mend(found: Checked, files: Files) -> None:
                 name = f"{found.path}/{segment_file(later, suffix)}"
                 if files.exists(name):
                     files.rename(name, name + DAMAGED_SUFFIX)
+    if files.exists(f"{found.path}/{DAMAGE_FILE}"):
+        _accept_losses(found.path, files)
     broken = {problem.path for problem in found.problems if problem.mend}
     for base in found.segments:
         names = {_file(found.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
         if names & broken and files.exists(_file(found.path, base)):
             _make_indexes(found.path, base, files)
     files.sync_directory(found.path)
+
+
+def _accept_losses(path: str, files: Files) -> None:
+    """Fill each gap between segments with an empty segment, which a start does not report, and drop the damage file."""
+    for base, following in pairwise(segments_of(path)):
+        end = _check_segment(Checked(path, [base]), base, base, files, last=False)
+        if base < end < following:
+            files.write_file(_file(path, end), b"")
+            _make_indexes(path, end, files)
+        elif end == base:
+            _make_indexes(path, base, files)
+    files.unlink(f"{path}/{DAMAGE_FILE}")
 
 
 def held_by_nobody(partition: str, files: Files) -> None:

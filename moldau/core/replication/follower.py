@@ -29,6 +29,7 @@ class Follower(Replica):
 
     __slots__ = (
         "_committed",
+        "_heard",
         "_leader_start",
         "_renew",
         "backoff_ms",
@@ -55,6 +56,7 @@ class Follower(Replica):
         self.leader = leader
         self._committed = committed
         self._leader_start = 0  # where the leader's log begins, as it said last
+        self._heard = False  # the leader has told its high watermark
         self._renew = renew
         self.on_settled: Callable[[Follower], None] | None = None
         self.on_begins_later: Callable[[Follower], None] | None = None  # the leader does not know yet
@@ -82,6 +84,11 @@ class Follower(Replica):
     def caught_up(self) -> bool:
         """Whether it has all that is committed, as far as the leader has said."""
         return self.log.end_offset >= self._committed
+
+    @property
+    def has_committed(self) -> bool:
+        """Whether everything below the leader's high watermark is stored here."""
+        return self._heard and self.own_end >= self._committed
 
     def ask(self, bytes_max: int) -> FetchPartition:
         """What to ask the leader for."""
@@ -119,6 +126,7 @@ class Follower(Replica):
         if refusal is None and not answer.records:
             self.backoff_ms = 0
         self._committed = max(self._committed, answer.high_watermark)
+        self._heard = True
         self._leader_start = answer.log_start_offset
         self._follow_watermark()
         self._follow_start()
@@ -164,6 +172,7 @@ class Follower(Replica):
         self.log.listener = None
         self.log = self._renew(self, offset)
         self.log.listener = self
+        self._heard = False
         self.high_watermark = self._committed = self.log.replicated_offset = offset
         self.notify_fetchers()
 

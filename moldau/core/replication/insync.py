@@ -18,6 +18,9 @@ from moldau.core.metadata.image import PartitionImage
 
 UNKNOWN = -1
 
+# Kafka's DirectoryId.LOST. A replica is assigned to it while it is being repaired: see `repairs.py`.
+LOST_DIRECTORY = bytes(15) + b"\x02"
+
 # Whether a broker may join the in-sync replicas: (its id, the epoch that its fetches name).
 Eligible = Callable[[int, int], bool]
 
@@ -25,13 +28,14 @@ Eligible = Callable[[int, int], bool]
 class Progress:
     """How far one follower is."""
 
-    __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "seen_end", "start_offset")
+    __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "repeats", "seen_end", "start_offset")
 
     def __init__(self, caught_up_ms: int) -> None:
         self.end_offset = UNKNOWN  # it has everything below; unknown until it fetches in this leader's time
         self.start_offset = UNKNOWN
         self.caught_up_ms = caught_up_ms  # when it last had everything that the leader had
         self.fetched_ms = 0
+        self.repeats = 0  # fetches in a row at the same offset although there were records
         self.seen_end = UNKNOWN  # where the leader's log ended at that fetch
         self.broker_epoch = UNKNOWN
 
@@ -41,6 +45,7 @@ class Progress:
             self.caught_up_ms = max(self.caught_up_ms, now_ms)
         elif self.seen_end != UNKNOWN and offset >= self.seen_end:
             self.caught_up_ms = max(self.caught_up_ms, self.fetched_ms)
+        self.repeats = self.repeats + 1 if offset == self.end_offset < self.seen_end else 0
         self.end_offset = offset
         self.seen_end = leader_end
         self.fetched_ms = now_ms
@@ -102,6 +107,7 @@ class InSync:
         "followers",
         "isr",
         "leader_epoch",
+        "lost",
         "maximal",
         "partition_epoch",
         "pending",
@@ -124,7 +130,8 @@ class InSync:
         self.maximal = frozenset(state.isr)
         self.partition_epoch = state.partition_epoch
         self.pending = None
-        followers = self.followers
+        self.lost = tuple(id for id, at in zip(state.replicas, state.directories, strict=False) if at == LOST_DIRECTORY)
+        followers = {id: progress for id, progress in self.followers.items() if id not in self.lost}
         self.followers = {
             id: followers.get(id) or Progress(now_ms if id in state.isr else -(1 << 62))
             for id in state.replicas
@@ -162,11 +169,14 @@ class InSync:
                 or (
                     progress.caught_up(own_end, now_ms, patience.lag_max_ms)
                     and not progress.silent(now_ms, patience.silence_max_ms)
-                    and self._eligible(id, progress.broker_epoch)
+                    and self._may_join(id, progress)
                 )
             ):
                 committed = end
         return committed
+
+    def _may_join(self, id: int, progress: Progress) -> bool:
+        return id not in self.lost and self._eligible(id, progress.broker_epoch)
 
     def wrote(self, end_offset: int, now_ms: int) -> None:
         """The leader's log ends at `end_offset` now. Who had everything until then had so until now."""
@@ -181,7 +191,7 @@ class InSync:
             return None
         least = max(high_watermark, self.epoch_start)
         for id, progress in self.followers.items():
-            if id not in self.isr and progress.end_offset >= least and self._eligible(id, progress.broker_epoch):
+            if id not in self.isr and progress.end_offset >= least and self._may_join(id, progress):
                 self.maximal = frozenset((*self.isr, id))
                 return self._propose((*self.isr, id))
         return None

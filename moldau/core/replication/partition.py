@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.config import LogConfig
+from moldau.core.log.damage import Kind
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producers import Duplicate
 from moldau.core.log.record_rules import rules_of
@@ -36,9 +37,11 @@ Wait = tuple[int, Settled, Any]
 _NO_WAITS: deque[Wait] = deque()
 
 NEVER_MS = 1 << 62
+SUSPICIOUS_REPEATS = 2
 HIGH_WATERMARK = -1  # what DeleteRecords calls it
 NO_FAILURES: dict[int, int] = {}  # shared, never written to: most partitions never have any
 _NOT_ENOUGH = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS, "Fewer replicas are in sync than min.insync.replicas asks for")
+_LOST_TAIL = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This replica lost records and is giving up leadership")
 
 
 class Overseer(Protocol):
@@ -122,12 +125,17 @@ class Partition(Replica):
         """There are other replicas. `committed`: up to where they are known to have everything."""
         self.in_sync = in_sync
         self._overseer = overseer
+        if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
+            self.log.refuse_appends(_LOST_TAIL)  # other replicas have records at these offsets
         self.high_watermark = self.log.replicated_offset = min(committed, self.high_watermark)
         self.advance()
 
     def replicate_no_more(self) -> None:
         """This is the only replica left."""
         self.in_sync = self._overseer = None
+        if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
+            self.log.clear_damage()
+            self.log.refuse_appends(None)
         self.log.replicated_offset = LONG_MAX
         self.advance()
 
@@ -156,6 +164,7 @@ class Partition(Replica):
             self._advance(in_sync.least_end(self.own_end))
             self.log.replicated_offset = self.high_watermark
             return
+        self.log.under_replicated = True  # the leader knows before the metadata shows it
         short = self.under_min_isr
         self.guarded = self.internal or short
         if not short:
@@ -173,7 +182,11 @@ class Partition(Replica):
         before = progress.end_offset
         progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
+        if progress.repeats == SUSPICIOUS_REPEATS:  # its CRC check may have rejected what it got
+            self.log.verify_before_serving(offset, again=True)
         if follower not in in_sync.isr:
+            if offset < self.high_watermark:  # the follower's CRC check does not cover offsets
+                self.log.verify_before_serving(offset, again=False)
             self.look_for_arrivals()
         elif offset < self.high_watermark and (change := in_sync.without(follower)) is not None:
             log.warning("%s-%d: broker %d lost records and is not in sync", self.topic, self.index, follower)

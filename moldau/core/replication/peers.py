@@ -10,7 +10,9 @@ from functools import partial
 from typing import Any
 
 from moldau.core.base.clock import Clock
+from moldau.core.metadata import remote
 from moldau.core.metadata.image import CLUSTER_DEFAULT, BrokerImage, ClusterImage, ResourceType
+from moldau.core.metadata.sessions import BrokerEpoch
 from moldau.core.net.links import Address, ControllerChannel, LinkFailure, Links
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.follower import Follower
@@ -40,6 +42,7 @@ class Peers:
     ) -> None:
         """`listener`: the name of the brokers' listener for other brokers (`inter.broker.listener.name`)."""
         self._links = links
+        self._controller = controller
         self._listener = listener
         self._clock = clock
         self._config = config
@@ -102,6 +105,11 @@ class Peers:
     def propose(self, partition: Partition, change: Change) -> None:
         """See `partition.Overseer`."""
         self.changes.propose(partition, change)
+
+    def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> None:
+        """Send AssignReplicasToDirs. The caller repeats it until the metadata shows the result."""
+        broker = BrokerEpoch(self._reader.node_id, self._reader.broker_epoch())
+        remote.assign_directories(self._controller, broker, wanted)
 
     # -- followers
 

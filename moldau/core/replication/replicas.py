@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.workers import Done, Work
 from moldau.core.log.config import LogConfig
+from moldau.core.log.damage import Kind, missing
 from moldau.core.log.directories import LogDirectories
+from moldau.core.log.directory import LogDirectory
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.directories import directory_of
@@ -19,10 +21,11 @@ from moldau.core.replication.conditional import ConditionalLog
 from moldau.core.replication.follower import Follower
 from moldau.core.replication.gate import Gates
 from moldau.core.replication.hosted import Replica
-from moldau.core.replication.insync import InSync
+from moldau.core.replication.insync import LOST_DIRECTORY, InSync
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peers import Peers
 from moldau.core.replication.refused import RefusedBatches
+from moldau.core.replication.repairs import Repairs
 from moldau.core.replication.standby import Standby
 from moldau.core.replication.turns import Turns
 
@@ -47,6 +50,7 @@ class Replicas:
     __slots__ = (
         "_config_of",
         "_departed",
+        "_image",
         "_laggards_due_ms",
         "_standbys",
         "_starting",
@@ -64,6 +68,7 @@ class Replicas:
         "on_placed",
         "peers",
         "refused",
+        "repairs",
         "turns",
     )
 
@@ -85,6 +90,8 @@ class Replicas:
         self.turns: Turns | None = None  # for reading the versions of keys; the same
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RefusedBatches()
+        self.repairs = Repairs(self, self._replace_damaged)
+        self._image: ClusterImage | None = None  # None before the first one, and once closed
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
         self.on_led: Callable[[Partition], None] | None = None
         self.on_lost: Callable[[Partition], None] | None = None
@@ -128,6 +135,7 @@ class Replicas:
         if self.peers is not None:
             self.peers.see(image)
         self._starting = before is None
+        self._image = image
         old = before.topics_by_id if before is not None else {}
         for topic_id, gone in old.items():
             if topic_id not in image.topics_by_id:
@@ -139,6 +147,9 @@ class Replicas:
             self._reconfigure(image, before)
         if self.peers is not None:
             self.peers.flush()
+        if image.topics_by_id:
+            for directory in self.directories.all:
+                directory.vanished.clear()  # a later topic of the same name has lost nothing
         if self._unassigned:
             placed, self._unassigned = self._unassigned, {}
             if self.on_placed is not None:
@@ -166,6 +177,8 @@ class Replicas:
         if self._departed:
             self._delete_departed(now_ms)
         self.refused.forget(now_ms)
+        if self._image is not None:
+            self.repairs.tick(self._image, now_ms)
         if self.peers is not None:
             self.peers.tick(now_ms)
 
@@ -195,6 +208,7 @@ class Replicas:
 
     def close(self, code: ErrorCode) -> None:
         """Everyone who waits for any partition is told `code`, and nothing more is copied from leaders."""
+        self._image = None
         followed, self.followed = self.followed, {}
         for follower in followed.values():
             self._stop_following(follower)
@@ -229,12 +243,23 @@ class Replicas:
         for index, state in enumerate(topic.partitions):
             if index == len(hosted):
                 hosted.append(None)
+            self._note_state(topic, index, state)
             if state.leader == self.node_id:
                 hosted[index] = self._lead(image, topic, index, hosted[index])
             else:
                 hosted[index] = self._lead_no_more(hosted[index])
                 if self.peers is not None:
                     self._follow(image, topic, index, self.peers)
+
+    def _note_state(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
+        """Pass on what compaction and repairs need to know of a partition."""
+        partition_log = self.directories.get(topic.name, index)
+        if partition_log is not None:
+            partition_log.under_replicated = len(state.isr) < len(state.replicas)
+        if LOST_DIRECTORY in state.directories and directory_of(state, self.node_id) == LOST_DIRECTORY:
+            self.repairs.lost.add((topic.id, index))
+        elif self.repairs.lost:
+            self.repairs.lost.discard((topic.id, index))
 
     def _lead(self, image: ClusterImage, topic: TopicImage, index: int, partition: Hosted) -> Partition:
         state = topic.partitions[index]
@@ -301,7 +326,8 @@ class Replicas:
                 self._departed.setdefault(key, (topic.name, self.now_ms + DEPARTED_MS))
             return
         self._departed.pop(key, None)
-        if state.leader == NO_LEADER and self.directories.get(topic.name, index) is None:
+        absent = self.directories.get(topic.name, index) is None
+        if state.leader == NO_LEADER and absent and self._vanished_from(topic, index, state) is None:
             return  # there is nobody to copy from; what was here may come back with its directory
         partition_log = self._log_of(image, topic, index, state)
         if partition_log.offline:
@@ -333,9 +359,32 @@ class Replicas:
         directories.delete_log(follower.topic, follower.index)
         wanted = bytes(16) if home is None else home.id
         fresh = directories.create_log(follower.topic, follower.index, follower.topic_id, old.config, wanted)
+        fresh.under_replicated = old.under_replicated
         fresh.begin_at(offset)
         fresh.make_file()
         return fresh
+
+    def _replace_damaged(self, key: tuple[bytes, int]) -> None:
+        """Set a follower's files aside, and copy the partition from the beginning."""
+        follower, image, peers = self.followed[key], self._image, self.peers
+        home = self.directories.home(follower.topic, follower.index)
+        if home is None or image is None or peers is None or follower.log.in_flight is not None:
+            return  # it is being written or moved: the next check tries again
+        del self.followed[key]
+        self._stop_following(follower)
+        try:
+            home.keep_damaged_copy(follower.log)
+        except OSError as error:
+            log.error("%s cannot be set aside, trying again: %s", follower.log.directory, error)
+        else:
+            log.warning(
+                "%s-%d is copied from broker %d again; until then its old files are kept in %s",
+                *(follower.topic, follower.index, follower.leader, home.damaged_copies[key]),
+            )
+            self.directories.delete_log(follower.topic, follower.index)
+            self.directories.create_log(follower.topic, follower.index, key[0], follower.log.config, home.id)
+        self._follow(image, image.topics_by_id[key[0]], follower.index, peers)
+        peers.flush()
 
     def _host(self, image: ClusterImage, topic: TopicImage, index: int) -> Partition:
         state = topic.partitions[index]
@@ -368,7 +417,8 @@ class Replicas:
     def _place(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
         """Tell the metadata which directory has a replica, if it does not know."""
         home = self.directories.home(topic.name, index)
-        if home is not None and home.id != directory_of(state, self.node_id):
+        # `Repairs` decides when a replica leaves the LOST directory.
+        if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
             self._unassigned[topic.id, index] = home.id
 
     def _in_background(self, topic: str, index: int, work: Work, done: Done) -> None:
@@ -381,7 +431,32 @@ class Replicas:
         else:
             home.in_background(work, lambda result, failure: turns.run(partial(done, result, failure)))
 
+    def _vanished_from(self, topic: TopicImage, index: int, state: PartitionImage) -> LogDirectory | None:
+        """The log directory that had the partition at its clean shutdown and should still have it, but does not."""
+        home = self.directories.by_id(directory_of(state, self.node_id))
+        return home if home is not None and (topic.name, index) in home.vanished else None
+
     def _log_of(self, image: ClusterImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
+        """The partition's log, with what the metadata says about the losses that the start found."""
+        partition_log = self._open_log(image, topic, index, state)
+        partition_log.under_replicated = len(state.isr) < len(state.replicas)
+        home = self._vanished_from(topic, index, state)
+        if home is not None:
+            end_offset = home.vanished.pop((topic.name, index))
+            if not partition_log.end_offset:
+                partition_log.mark_missing(missing(Kind.TAIL, 0, end_offset))
+        gaps, partition_log.gaps = partition_log.gaps, ()
+        if not partition_log.config.compacted:
+            for start, end in gaps:
+                partition_log.mark_missing(missing(Kind.GAP, start, end))
+        damage = partition_log.damage
+        if damage is not None and damage.kind is Kind.TAIL and len(state.replicas) == 1:
+            # No other replica has them, and new records are about to get their offsets.
+            log.error("%s: %s, and there is no other replica", partition_log.directory, damage.reason)
+            partition_log.clear_damage()
+        return partition_log
+
+    def _open_log(self, image: ClusterImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
         config = self._config_of(image, topic.name)
         directories = self.directories
         assigned = directory_of(state, self.node_id)

@@ -21,6 +21,7 @@ from moldau.core.base.files import OsFiles
 from moldau.core.log.cleaning.job import Failed, decode_job, encode_report
 from moldau.core.log.cleaning.round import Round
 from moldau.core.log.cleaning.throttle import Throttle
+from moldau.core.log.damage import DamagedSegment
 
 NICE = 10
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
@@ -59,7 +60,7 @@ def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:
         except BrokenPipeError:
             raise
         except CorruptData as error:
-            reports.write(encode_report(Failed(str(error), corrupt=True)))
+            reports.write(encode_report(Failed(str(error), corrupt=True, damaged=isinstance(error, DamagedSegment))))
         except (OSError, MemoryError) as error:
             reports.write(encode_report(Failed(f"{type(error).__name__}: {error}", corrupt=False)))
         reports.flush()

@@ -53,7 +53,7 @@ def test_which_partitions_it_has(caplog: pytest.LogCaptureFixture) -> None:
     for name in names:
         files.make_directory(f"/d/{name}")
     files.write_file("/d/orders-3", b"a file")
-    assert partition_directories(files, "/d") == ([("orders", 0)], [f"/d/{names[1]}"], [], [])
+    assert partition_directories(files, "/d") == ([("orders", 0)], [f"/d/{names[1]}"], [], [], {})
     assert "/d/else is left alone" in caplog.text
     assert f"/d/{names[2]} is left alone: no topic had this partition" in caplog.text
 
@@ -91,9 +91,9 @@ def test_partitions_between_two_directories() -> None:
         files.make_directory(path)
     files.write_file("/a/meta.properties", b"")
     left = [f"{here[0]}-future", f"{here[1]}-moved"]
-    assert partition_directories(files, "/a", ["/b"]) == ([], left, [("orders", 0)], [("orders", 2)]), (
+    assert partition_directories(files, "/a", ["/b"]) == ([], left, [("orders", 0)], [("orders", 2)], {}), (
         "/b may be another disk"
     )
     files.write_file("/b/meta.properties", b"")
-    assert partition_directories(files, "/a", ["/b"]) == ([("orders", 2)], left, [("orders", 0)], [])
+    assert partition_directories(files, "/a", ["/b"]) == ([("orders", 2)], left, [("orders", 0)], [], {})
     assert files.is_directory("/a/orders-2")

@@ -16,11 +16,11 @@ from typing import NamedTuple
 
 import google_crc32c
 
-from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaning.offset_map import OffsetMap
 from moldau.core.log.cleaning.split import Records, split, timestamp_delta
 from moldau.core.log.cleaning.transactions import Transactions, marker_type
+from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import (
     ATTRIBUTES,
     BASE_OFFSET,
@@ -66,6 +66,7 @@ class Rules(NamedTuple):
     upto: int  # the end of what may be cleaned: the batch that ends there stays, be it empty
     producers: dict[int, LastRecord]
     max_bytes: int  # of one unpacked batch
+    keeps_deletions: bool = False  # tombstones and markers stay even after their delete horizon
 
 
 class _Left(NamedTuple):
@@ -88,7 +89,7 @@ class Cleaned(NamedTuple):
 def content_of(batch: bytes, header: Header, max_bytes: int) -> bytes:
     """The unpacked records of a batch whose checksum is right. Raises CorruptData if it is not."""
     if google_crc32c.value(batch[CRC_FROM:]) != header[CHECKSUM]:
-        raise CorruptData(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
+        raise DamagedSegment(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
     packed = batch[HEADER_SIZE:]
     codec = header[ATTRIBUTES] & CODEC_MASK
     # A batch that cleaning emptied has a codec but no content.
@@ -127,7 +128,7 @@ def clean_batch(batch: bytes, header: Header, found: OffsetMap, transactions: Tr
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     content = content_of(batch, header, rules.max_bytes)
     horizon = base_timestamp if attributes & DELETE_HORIZON else None
-    over = horizon is not None and horizon <= rules.now_ms
+    over = horizon is not None and horizon <= rules.now_ms and not rules.keeps_deletions
     marker_goes = False
     if attributes & CONTROL:
         marker_goes = transactions.marker(producer_id, last, marker_type(content))

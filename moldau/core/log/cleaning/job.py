@@ -33,6 +33,7 @@ class Job:
     map_load: float
     io_bytes: int
     io_bytes_per_second: float
+    keeps_deletions: bool = False  # a replica is out of sync and may still need the tombstones and markers
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +62,7 @@ class Failed:
 
     reason: str
     corrupt: bool
+    damaged: bool = False  # the bytes changed on this disk, so another replica may have good ones
 
 
 Report = GroupDone | RoundDone | Failed

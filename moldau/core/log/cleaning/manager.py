@@ -230,6 +230,7 @@ class LogCleaner:
             map_load=config.dedupe_buffer_load_factor,
             io_bytes=config.io_buffer_size,
             io_bytes_per_second=config.io_max_bytes_per_second,
+            keeps_deletions=log.under_replicated,
         )
         by_base = {segment.base_offset: segment for segment in segments}
         running = self._round = _Round(directory, log, job, log.generation, now_ms, by_base)
@@ -239,7 +240,7 @@ class LogCleaner:
         if running is not self._round or running.given_up or self._stopped:
             return
         if isinstance(report, GroupDone):
-            if not running.log.config.compacted:  # altered meanwhile: no more records may go
+            if _removes_too_much(running):
                 self._give_up(running)
             elif report.replaces:
                 running.replacing += 1
@@ -301,7 +302,7 @@ class LogCleaner:
     def _overtaken(self, running: _Round) -> bool:
         """Whether the log went, or was cut, or lost segments that are read, or is not to be compacted any more."""
         log = running.log
-        if log.deleted or log.offline or log.generation != running.generation or not log.config.compacted:
+        if log.deleted or log.offline or log.generation != running.generation or _removes_too_much(running):
             return True
         return log.start_offset > running.job.first_dirty and log.segments[0].base_offset >= running.job.upto
 
@@ -312,6 +313,12 @@ class LogCleaner:
             self._give_up(running)  # retention or a deletion took what was read: nothing is wrong
             return
         self.stats.failures += 1
+        if failure.damaged:
+            log.mark_damaged(failure.reason, running.job.upto)
+        elif not running.replacing:
+            for segment in log.segments[:-1]:
+                if segment.size and not log.files.exists(segment.path()):
+                    log.mark_damaged(f"{segment.path()} is missing", running.job.upto)
         before = self._troubles.get(log)
         times = 1 if before is None else before.times + 1
         if failure.corrupt:
@@ -363,6 +370,12 @@ class LogCleaner:
         path = f"{directory.path}/{CLEANER_OFFSETS_FILE}"
         work = partial(directory.checkpoints.files.write_file, path, encode_offsets(offsets))
         directory.in_background(work, partial(_saved, path))
+
+
+def _removes_too_much(running: _Round) -> bool:
+    """Whether the topic is no longer compacted, or a replica fell out of sync, since the round began."""
+    log = running.log
+    return not log.config.compacted or (log.under_replicated and not running.job.keeps_deletions)
 
 
 def _source(segment: Segment) -> SourceSegment:

@@ -22,6 +22,7 @@ from moldau.core.log.cleaning.grouping import SourceSegment, grouped
 from moldau.core.log.cleaning.job import GroupDone, Job, Report, RoundDone
 from moldau.core.log.cleaning.offset_map import OffsetMap
 from moldau.core.log.cleaning.transactions import AbortedTransaction, Transactions, decode_aborted
+from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, Header
 from moldau.core.log.names import LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX, segment_file
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
@@ -52,7 +53,7 @@ class Round:
         if found.latest < 0 and upto > job.first_dirty and found.count:
             raise CorruptData(f"{found.capacity} keys are too few for one batch: log.cleaner.dedupe.buffer.size")
         segments = [segment for segment in job.segments if segment.base_offset < end_offset]
-        rules = Rules(job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED)
+        rules = Rules(job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED, job.keeps_deletions)
         transactions = Transactions(self._aborted)
         if found.latest >= 0:
             for group in grouped(segments, job.segment_bytes, job.segment_index_bytes, upto):
@@ -163,18 +164,20 @@ class Round:
                 if len(chunk) - begin < HEADER_SIZE:
                     chunk, begin = self._chunk(handle, position, segment.size, self._io_bytes), 0
                     if len(chunk) < HEADER_SIZE:
-                        raise CorruptData(f"{path} ends within a batch")
+                        raise DamagedSegment(f"{path} ends within a batch")
                 header: Header = HEADER.unpack_from(chunk, begin)
                 size = header[LENGTH] + LENGTH_FROM
                 if header[MAGIC_BYTE] != MAGIC or size < HEADER_SIZE or position + size > segment.size:
-                    raise CorruptData(f"{path}: no whole batch of version {MAGIC} stands at byte {position}")
+                    raise DamagedSegment(f"{path}: no whole batch of version {MAGIC} stands at byte {position}")
                 if not least <= header[BASE_OFFSET] <= header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] < end:
-                    raise CorruptData(f"{path}: offset {header[BASE_OFFSET]} at byte {position} does not belong there")
+                    raise DamagedSegment(
+                        f"{path}: offset {header[BASE_OFFSET]} at byte {position} does not belong there"
+                    )
                 least = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
                 if len(chunk) - begin < size:
                     chunk, begin = self._chunk(handle, position, segment.size, max(size, self._io_bytes)), 0
                     if len(chunk) < size:
-                        raise CorruptData(f"{path} ends within a batch")
+                        raise DamagedSegment(f"{path} ends within a batch")
                 yield chunk[begin : begin + size], header
                 begin += size
                 position += size

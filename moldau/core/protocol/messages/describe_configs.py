@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from moldau.core.protocol.schema import array, boolean, int8, int16, int32, message, string, struct
 
+# Moldau only: a read-only broker config, returned only when asked for by name. JSON: [{topic, partition, reason}].
+DAMAGED_REPLICAS = "moldau.damaged.replicas"
+
 
 @struct
 class DescribeConfigsResource:

@@ -88,6 +88,7 @@ def _is_plain(partition: Replica | None, leader_epoch: int) -> bool:
         and partition.in_sync is not None
         and not partition.closed
         and not partition.log.offline
+        and partition.log.damage is None
         and not partition.log.config.leader_replication_throttled_replicas
     )
 

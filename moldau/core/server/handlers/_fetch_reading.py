@@ -7,6 +7,7 @@ session adds is in `_fetch_session.py`; versions and behaviour are said in `fetc
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import struct
 from collections.abc import Callable
@@ -14,6 +15,7 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.pending import Pending
+from moldau.core.log.damage import Damage, Kind
 from moldau.core.log.transactions import aborted_in
 from moldau.core.protocol.messages.fetch import (
     AbortedTransaction,
@@ -224,6 +226,9 @@ class Reading:
         log = partition.log
         if log.offline:
             return refused(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+        damage = log.damage
+        if damage is not None and self._would_spread(partition, damage, part.fetch_offset):
+            return refused(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
         if partition.in_sync is not None or self.follower >= 0:
             early = self._among_replicas(partition, part)
             if early is not None:
@@ -244,6 +249,8 @@ class Reading:
             aborted_transactions=[] if isolated else None,
             records=b"",
         )
+        if damage is not None and damage.kind is Kind.HEAD and self.follower >= 0:
+            answer.log_start_offset = damage.start  # else the follower would delete the records that are missing here
         if part.last_fetched_epoch >= 0:
             known, end_offset = log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
             if known < 0:
@@ -267,9 +274,12 @@ class Reading:
             found = log.read(part.fetch_offset, bytes_max, upto=upto, at_least_one=not self.size)
         except CorruptData as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
+            log.mark_damaged(str(error))
             return refused(partition.index, ErrorCode.CORRUPT_MESSAGE)
         except (OSError, struct.error) as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
+            if not isinstance(error, OSError) or error.errno == errno.EIO:  # not a lack of descriptors or memory
+                log.mark_damaged(f"it cannot be read: {error}")
             return refused(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         if found is None:
             if high_watermark <= part.fetch_offset < log.written_offset and not (isolated and producers.unstable):
@@ -285,6 +295,18 @@ class Reading:
             ]
         self.size += len(found)
         return answer
+
+    def _would_spread(self, partition: Replica, damage: Damage, offset: int) -> bool:
+        """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
+        if damage.kind is Kind.CORRUPT:
+            return False  # the read itself stops at the broken batch
+        in_sync = partition.in_sync
+        if damage.kind is Kind.TAIL:
+            return True
+        if self.follower >= 0:
+            return offset < damage.end and (damage.kind is Kind.HEAD or offset >= damage.start)
+        replaceable = not isinstance(partition, Partition) or (in_sync is not None and len(in_sync.isr) > 1)
+        return replaceable and damage.start <= offset < damage.end
 
     def _among_replicas(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
         """What other replicas mean for the answer: a follower that is none, or a consumer that has a closer one."""

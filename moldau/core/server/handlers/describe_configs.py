@@ -5,10 +5,12 @@ keys ask for all; unknown keys are left out.
 
 Deviations: an unknown resource type fails its own entry, where Kafka fails every one of the request. Settings that
 are accepted but not acted on say so in their documentation. Of Kafka's broker settings, those that Moldau has no row
-for are not listed.
+for are not listed. `moldau.damaged.replicas` is a broker's status, and is returned only when it is asked for by name.
 """
 
 from __future__ import annotations
+
+import json
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import resource_rows
@@ -16,6 +18,7 @@ from moldau.core.metadata.config_view import Row, Source
 from moldau.core.metadata.image import CLUSTER_DEFAULT, ResourceType
 from moldau.core.metadata.names import topic_name_problem
 from moldau.core.protocol.messages.describe_configs import (
+    DAMAGED_REPLICAS,
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResourceResult,
@@ -26,6 +29,8 @@ from moldau.core.protocol.messages.describe_configs import (
 from moldau.core.server import loggers
 from moldau.core.server.context import Context
 from moldau.core.server.registry import handles
+
+STRING_MAX = 32_767  # the protocol's limit
 
 
 @handles(DescribeConfigsRequest)
@@ -39,7 +44,21 @@ def _result(ctx: Context, resource: DescribeConfigsResource, request: DescribeCo
         return DescribeConfigsResult(rows.code, rows.message, resource.resource_type, resource.resource_name)
     keys = set(resource.configuration_keys or ())
     configs = [_entry(row, request) for row in rows if not keys or row.name in keys]
+    if DAMAGED_REPLICAS in keys and resource.resource_type == ResourceType.BROKER and resource.resource_name:
+        configs.append(_damaged_replicas(ctx))
     return DescribeConfigsResult(ErrorCode.NONE, "", resource.resource_type, resource.resource_name, configs)
+
+
+def _damaged_replicas(ctx: Context) -> DescribeConfigsResourceResult:
+    replicas = ctx.replicas
+    damaged = [
+        {"topic": log.topic, "partition": log.partition, "reason": reason}
+        for log in replicas.directories.logs()
+        if (reason := replicas.repairs.problem(log)) is not None
+    ]
+    while len(value := json.dumps(damaged)) > STRING_MAX:
+        del damaged[len(damaged) // 2 :]
+    return DescribeConfigsResourceResult(DAMAGED_REPLICAS, value, read_only=True, config_source=Source.DEFAULT)
 
 
 def _rows(ctx: Context, resource: DescribeConfigsResource) -> list[Row] | Refusal:

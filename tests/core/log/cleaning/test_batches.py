@@ -259,6 +259,13 @@ def test_the_marker_that_is_the_last_of_its_producer_stays() -> None:
     assert cleaned(left.data().tobytes(), {}, RULES).content == b"", "an emptied marker is not needed for itself"
 
 
+def test_an_expired_marker_stays_while_a_replica_is_out_of_sync() -> None:
+    with_horizon = cleaned(marker(13, COMMIT), {}).content
+    later = RULES._replace(now_ms=NOW + DAY)
+    assert cleaned(with_horizon, {}, later._replace(keeps_deletions=True)).content == with_horizon
+    assert cleaned(with_horizon, {}, later).content == b""
+
+
 def test_committed_records_are_cleaned_as_others() -> None:
     state = Transactions([])
     assert pairs(cleaned(written(10), {b"a": 12, b"b": 11}, transactions=state).content) == [

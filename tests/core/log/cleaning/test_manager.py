@@ -324,6 +324,37 @@ def test_a_log_that_is_cut_counts_as_dirty() -> None:
     assert made.child.jobs[-1].first_dirty == 0
 
 
+def _tombstone_past_its_horizon() -> Compactor:
+    made = Compactor(replace(COMPACTED, delete_retention_ms=10))
+    made.append([(b"gone", b"old")])
+    made.append([(b"gone", None)])
+    made.fill(30)
+    made.run()
+    made.fill(30)
+    return made
+
+
+def _values_of_gone(made: Compactor) -> list[bytes | None]:
+    return [record.value for record in made.records() if record.key == b"gone"]
+
+
+@pytest.mark.parametrize("during_the_round", [False, True])
+def test_a_tombstone_stays_while_a_replica_is_out_of_sync(during_the_round: bool) -> None:
+    made = _tombstone_past_its_horizon()
+    while during_the_round and not made.child.busy:
+        made.tick()
+    made.log().under_replicated = True
+    while made.child.step():
+        made.rig.settle()
+    made.run()
+    assert _values_of_gone(made) == [None]
+    assert made.records() == newest(made.records(), active(made)), "older values are still removed"
+    made.log().under_replicated = False
+    made.fill(30)
+    made.run()
+    assert _values_of_gone(made) == []
+
+
 # -- failures
 
 
@@ -339,6 +370,8 @@ def test_a_broken_log_is_left_alone_and_said(caplog: pytest.LogCaptureFixture) -
     with caplog.at_level(logging.ERROR):
         made.run()
     assert "cannot be compacted and is left alone" in caplog.text
+    assert made.log().damage is not None
+    assert made.log("other").damage is None
     assert made.cleaner.stats.failures == 1
     assert [job.directory.rpartition("/")[2] for job in made.child.jobs].count("orders-0") == 1
     assert made.cleaner.stats.uncleanable == 1

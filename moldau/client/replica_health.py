@@ -1,0 +1,72 @@
+"""What `cluster health` and `doctor` ask about replicas beyond Metadata: damage, and which topics are compacted.
+
+Both are best effort. A broker that does not respond, or a user without the right to ask, contributes nothing.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from moldau.client.broker_settings import broker_settings
+from moldau.client.config import Connection
+from moldau.client.diagnosis import STEP_S
+from moldau.client.wire import Brokers
+from moldau.client.wire_topics import TOPIC_RESOURCE
+from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.messages.describe_configs import (
+    DAMAGED_REPLICAS,
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class DamagedReplica:
+    """A replica that is damaged, or is being copied again because it was."""
+
+    broker: int
+    topic: str
+    partition: int
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition} on broker {self.broker}: {self.reason}"
+
+
+def damaged_replicas(connection: Connection) -> list[DamagedReplica]:
+    """The damaged replicas of all running brokers. Apache Kafka reports none."""
+    found: list[DamagedReplica] = []
+    with suppress(MoldauError, OSError), _brokers(connection) as brokers:
+        for node_id in sorted(brokers.nodes()):
+            with suppress(MoldauError, OSError):
+                for setting in broker_settings(brokers, node_id, [DAMAGED_REPLICAS]):
+                    found += [DamagedReplica(node_id, **each) for each in json.loads(setting.value or "[]")]
+    return found
+
+
+def compacted_topics(connection: Connection, names: Iterable[str]) -> set[str]:
+    """Those of `names` whose cleanup.policy includes compact."""
+    asked = [DescribeConfigsResource(TOPIC_RESOURCE, name, ["cleanup.policy"]) for name in names]
+    if asked:
+        with suppress(MoldauError, OSError), _brokers(connection) as brokers:
+            results = brokers.any.ask(DescribeConfigsRequest(asked), DescribeConfigsResponse).results
+            return {each.resource_name for each in results for row in each.configs if "compact" in (row.value or "")}
+    return set()
+
+
+def unclean_election_hint(topic: str | None = None, partition: int | None = None) -> str:
+    """What to do about a leaderless partition whose running replicas are not eligible. Without a topic: about all."""
+    which = "" if topic is None else f" --topic {topic} --partition {partition}"
+    return (
+        "no running replica is known to have all records: start the other brokers, or accept a possible loss with "
+        f"`moldau cluster elect --unclean{which}`"
+    )
+
+
+def _brokers(connection: Connection) -> Brokers:
+    """A frozen broker must not hold a health check up for the whole timeout."""
+    return Brokers(replace(connection, timeout_s=min(connection.timeout_s, STEP_S)))

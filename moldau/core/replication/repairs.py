@@ -1,0 +1,147 @@
+"""Replacing a damaged replica with a copy from the leader.
+
+1. The broker assigns the replica to the LOST directory (AssignReplicasToDirs, KIP-858). The controller removes it from
+   the ISR and elects another leader. A replica in that directory cannot be elected, and no leader adds it to the ISR.
+2. When the metadata shows this, the partition's directory is renamed to `-damaged` and an empty log follows the leader.
+3. When the copy reaches the leader's high watermark, the replica is assigned to its real directory again.
+4. When it is back in the ISR, the old files are removed.
+
+Each step is derived from the metadata and the disk, so a repair continues after a crash at any point.
+
+The only in-sync replica keeps leading, because most of its records are readable and nobody else has them all. The
+exception is a log that lost its tail: as leader it would make the other replicas truncate theirs.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from moldau.core.log.damage import Damage, Kind
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.metadata.directories import directory_of
+from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
+from moldau.core.replication.insync import LOST_DIRECTORY
+
+if TYPE_CHECKING:
+    from moldau.core.log.directory import LogDirectory
+    from moldau.core.replication.replicas import Replicas
+
+log = logging.getLogger("moldau.replication")
+
+CHECK_INTERVAL_MS = 250
+RETRY_MS = 1000
+
+Key = tuple[bytes, int]  # topic id, partition
+
+
+class Repairs:
+    """The repairs of one broker's replicas."""
+
+    def __init__(self, replicas: Replicas, replace: Callable[[Key], None]) -> None:
+        """`replace` sets a follower's files aside and gives it an empty log."""
+        self._replicas = replicas
+        self._replace = replace
+        self._due_ms = 0
+        self._send_at_ms = 0
+        self._assigning: dict[Key, bytes] = {}  # requested directories that the metadata does not show yet
+        self._logged: dict[Key, Damage] = {}
+        self.lost: set[Key] = set()  # replicas that the metadata has in the LOST directory
+
+    def problem(self, partition_log: PartitionLog) -> str | None:
+        """Why a replica is not healthy, for `cluster health` and `doctor`."""
+        key = (partition_log.topic_id, partition_log.partition)
+        if partition_log.damage is not None:
+            return partition_log.damage.reason
+        if any(key in directory.damaged_copies for directory in self._replicas.directories.all):
+            return "it is being copied from the leader again"
+        return None
+
+    def tick(self, image: ClusterImage, now_ms: int) -> None:
+        """Take the next step of every repair."""
+        if now_ms < self._due_ms:
+            return
+        self._due_ms = now_ms + CHECK_INTERVAL_MS
+        directories = self._replicas.directories
+        keys = {(each.topic_id, each.partition) for each in directories.logs() if each.damage is not None}
+        keys.update(self.lost, self._assigning, self._logged, *(each.damaged_copies for each in directories.online))
+        for key in sorted(keys):
+            self._step(image, key)
+        peers = self._replicas.peers
+        if self._assigning and peers is not None and now_ms >= self._send_at_ms:
+            self._send_at_ms = now_ms + RETRY_MS
+            peers.assign_directories(self._assigning)
+
+    def _step(self, image: ClusterImage, key: Key) -> None:
+        replicas = self._replicas
+        topic, index = image.topics_by_id.get(key[0]), key[1]
+        if topic is None or index >= len(topic.partitions) or replicas.node_id not in topic.partitions[index].replicas:
+            self._forget(key)
+            return
+        state = topic.partitions[index]
+        home = replicas.directories.home(topic.name, index)
+        if home is None or home.offline:
+            return
+        damage = self._damage_of(key, home.logs[topic.name, index])
+        assigned = directory_of(state, replicas.node_id)
+        if key in self._assigning:
+            if (self._assigning[key] == LOST_DIRECTORY) != (assigned == LOST_DIRECTORY):
+                return  # one change at a time, or a late request could undo the next step
+            del self._assigning[key]
+        if assigned == LOST_DIRECTORY:
+            self._step_while_lost(key, state, home, damage)
+        elif damage is not None:
+            if self._must_step_down(image, state, damage):
+                self._assign(key, LOST_DIRECTORY)
+        elif replicas.node_id in state.isr and self._is_copying(key):
+            log.info("%s-%d is repaired and in sync; its damaged files are removed", topic.name, index)
+            self._forget(key)
+
+    def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:
+        follower = self._replicas.followed.get(key)
+        if damage is None:
+            if not self._is_copying(key) or (follower is not None and follower.has_committed):
+                self._assign(key, home.id)
+        elif state.leader == NO_LEADER:
+            # The other in-sync replicas failed before the controller got the request.
+            if damage.kind is not Kind.TAIL and not self._is_copying(key):
+                self._assign(key, home.id)
+        elif follower is not None and self._replicas.node_id not in state.isr:
+            self._replace(key)
+
+    def _must_step_down(self, image: ClusterImage, state: PartitionImage, damage: Damage) -> bool:
+        if damage.kind is Kind.TAIL and len(state.replicas) > 1:
+            return True
+        others = (image.brokers.get(id) for id in state.isr if id != self._replicas.node_id)
+        return state.leader != NO_LEADER and any(broker is not None and broker.live for broker in others)
+
+    def _damage_of(self, key: Key, partition_log: PartitionLog) -> Damage | None:
+        """The log's current damage, which is logged once."""
+        partition_log.forget_expired_damage()
+        damage = partition_log.damage
+        if damage is None:
+            self._logged.pop(key, None)
+        elif self._logged.get(key) is not damage:
+            self._logged[key] = damage
+            log.error(
+                "%s is damaged: %s. It is copied again as soon as another replica is in sync. If none has the records, "
+                "stop the broker and accept the loss with `moldau log repair`",
+                partition_log.directory,
+                damage.reason,
+            )
+        return damage
+
+    def _is_copying(self, key: Key) -> bool:
+        return any(key in directory.damaged_copies for directory in self._replicas.directories.online)
+
+    def _assign(self, key: Key, directory: bytes) -> None:
+        self._assigning[key] = directory
+        self._send_at_ms = 0
+
+    def _forget(self, key: Key) -> None:
+        self.lost.discard(key)
+        self._assigning.pop(key, None)
+        self._logged.pop(key, None)
+        for directory in self._replicas.directories.online:
+            directory.remove_damaged_copy(key)

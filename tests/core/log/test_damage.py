@@ -1,0 +1,88 @@
+"""Which losses a start finds, and that they are remembered."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import OsFiles
+from moldau.core.log.config import LogConfig
+from moldau.core.log.cutting import segment_paths, unlink_all
+from moldau.core.log.damage import Kind, load_damage, missing
+from moldau.core.log.names import DAMAGE_FILE, segment_file
+from moldau.core.offline.partitions import check, mend
+from tests.support.log_rig import Rig, append, stored
+
+SMALL = LogConfig(internal_segment_bytes=400)
+
+
+def stopped() -> tuple[Rig, str, list[int]]:
+    """A log that was shut down: its directory, and the offsets at which its segments begin and it ends."""
+    rig = Rig(defaults=SMALL)
+    log = rig.log()
+    for _ in range(20):
+        append(log, [b"x" * 50])
+        rig.settle()
+    rig.shut_down()
+    return rig, log.directory, [*(segment.base_offset for segment in log.segments), log.end_offset]
+
+
+@pytest.mark.parametrize(("number", "kind"), [(0, Kind.HEAD), (2, Kind.GAP), (-2, Kind.TAIL)])
+def test_a_missing_segment_is_found_and_remembered(number: int, kind: Kind) -> None:
+    rig, directory, bounds = stopped()
+    rig.disk.unlink(segment_paths(directory, bounds[number])[0])
+    for _ in range(2):
+        rig.open()
+        assert rig.log().damage == missing(kind, bounds[number], bounds[number + 1])
+        rig.shut_down()
+
+
+def test_a_gap_without_index_files_is_left_to_whoever_knows_the_cleanup_policy() -> None:
+    rig, directory, bounds = stopped()
+    unlink_all(rig.disk, segment_paths(directory, bounds[2]))
+    rig.open()
+    assert (rig.log().damage, rig.log().gaps) == (None, ((bounds[2], bounds[3]),))
+
+
+def test_deleted_records_are_no_damage_and_end_it() -> None:
+    rig, directory, bounds = stopped()
+    rig.disk.unlink(segment_paths(directory, bounds[1])[0])
+    rig.open()
+    rig.log().advance_start_offset(bounds[2])
+    rig.log().forget_expired_damage()
+    rig.settle()
+    rig.kill()
+    assert (rig.log().damage, rig.log().gaps) == (None, ())
+
+
+def test_a_segment_that_goes_while_the_broker_runs() -> None:
+    rig, directory, bounds = stopped()
+    rig.open()
+    rig.disk.unlink(segment_paths(directory, bounds[1])[0])
+    with pytest.raises(CorruptData):
+        stored(rig.log())
+    assert rig.log().damage is not None
+
+
+def test_log_repair_accepts_a_gap(tmp_path: Path) -> None:
+    rig, directory, bounds = stopped()
+    unlink_all(rig.disk, segment_paths(directory, bounds[2]))
+    for name in rig.disk.list(directory):
+        (tmp_path / name).write_bytes(rig.disk.read_file(f"{directory}/{name}"))
+    (tmp_path / DAMAGE_FILE).write_text(f"gap {bounds[2]} {bounds[3]} some are missing\n")
+    found = check(str(tmp_path), OsFiles())
+    assert [problem.what for problem in found.problems] == ["some are missing"]
+    mend(found, OsFiles())
+    assert check(str(tmp_path), OsFiles()).problems == []
+    for suffix in (".log", ".index", ".timeindex"):
+        name = segment_file(bounds[2], suffix)
+        rig.disk.write_file(f"{directory}/{name}", (tmp_path / name).read_bytes())
+    rig.open()
+    assert (rig.log().damage, rig.log().gaps) == (None, ())
+
+
+def test_an_unreadable_damage_file_still_means_damage(tmp_path: Path) -> None:
+    (tmp_path / DAMAGE_FILE).write_bytes(b"\xff")
+    assert load_damage(OsFiles(), str(tmp_path)) is not None

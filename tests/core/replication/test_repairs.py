@@ -1,0 +1,208 @@
+"""Damaged replicas in a simulated cluster of three real brokers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.log.closing import remove_tree
+from moldau.core.log.cutting import segment_paths, unlink_all
+from moldau.core.protocol.batch import Record, build_batch
+from tests.support.cluster_simulation import World
+from tests.support.virtual_clients import TOPIC, Client
+
+DIRECTORY = f"/data/{TOPIC}-0"
+
+
+class Cluster:
+    """One partition with three replicas and several segments."""
+
+    def __init__(self) -> None:
+        self.world = world = World(2)
+        world.network.losses = world.network.doubles = 0.0
+        world.network.calm = True
+        world.timeline.watch = lambda: None  # it would read the damaged logs
+        world._common |= {"min.insync.replicas": "1", "replica.fetch.max.bytes": "300"}
+        for machine in world.machines.values():
+            machine.start()
+        client = Client(101, 3, world.network, world.ledger)
+        client.start(lambda: client.create_topic(1, 3, {"internal.segment.bytes": "1024"}))
+        self.until(lambda: client.done and self.healthy())
+        self.write(30)
+
+    def until(self, condition: Callable[[], object], step_ms: int = 50) -> None:
+        for _ in range(30_000 // step_ms):
+            if condition():
+                return
+            self.world.run(step_ms)
+        raise AssertionError(f"it did not happen: {self.state}")
+
+    def running(self) -> list[int]:
+        return [id for id, each in self.world.machines.items() if each.process is not None and each.process.serving]
+
+    def broker(self, id: int) -> Any:
+        return self.world.machines[id].broker
+
+    def log(self, id: int) -> Any:
+        return self.broker(id).directories.get(TOPIC, 0)
+
+    @property
+    def state(self) -> Any:
+        images = [self.broker(id).controller.image for id in self.running()]
+        return max(images, key=lambda image: image.offset).topics_by_name[TOPIC].partitions[0]
+
+    def problem(self, id: int) -> str | None:
+        return None if self.log(id) is None else self.broker(id).replicas.repairs.problem(self.log(id))
+
+    def kept(self, id: int) -> list[str]:
+        return [name for name in self.world.machines[id].disk.list("/data") if name.endswith("-damaged")]
+
+    def healthy(self) -> bool:
+        return len(self.running()) == 3 and len(self.state.isr) == 3 and not any(map(self.problem, (1, 2, 3)))
+
+    def write(self, count: int) -> None:
+        self.until(lambda: self.broker(self.state.leader).replicas.get(TOPIC, 0))
+        partition = self.broker(self.state.leader).replicas.get(TOPIC, 0)
+        for _ in range(count):
+            partition.append(build_batch([Record(0, 1_700_000_000_000, None, b"x" * 100)]))
+        self.until(lambda: partition.high_watermark == partition.end_offset)
+        self.bases = [segment.base_offset for segment in partition.log.segments]
+        self.written = list(partition.log.batches(0, partition.end_offset))
+
+    def stop(self, id: int) -> None:
+        self.world.machines[id].leave()
+        self.until(lambda: self.world.machines[id].process is None)
+
+    def start(self, id: int) -> None:
+        self.world.machines[id].start()
+        self.until(lambda: id in self.running(), 5)
+
+    def flip(self, id: int) -> None:
+        disk, path = self.world.machines[id].disk, segment_paths(DIRECTORY, self.bases[1])[0]
+        handle = disk.open_write(path)
+        disk.pwrite(handle, b"y", 100)
+        disk.close(handle)
+
+    def read_damage(self, id: int) -> None:
+        with pytest.raises(CorruptData):
+            list(self.log(id).batches(0, self.log(id).end_offset))
+
+    def remove(self, id: int, segment: int | None) -> None:
+        disk = self.world.machines[id].disk
+        if segment is None:
+            remove_tree(disk, DIRECTORY)
+        else:
+            unlink_all(disk, segment_paths(DIRECTORY, self.bases[segment]))
+
+    def assert_repaired(self) -> None:
+        self.until(self.healthy)
+        for id in (1, 2, 3):
+            log = self.log(id)
+            assert list(log.batches(0, log.end_offset)) == self.written
+            assert self.kept(id) == []
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    made = Cluster()
+    yield made
+    made.world.close()
+
+
+@pytest.mark.parametrize("leads", [True, False])
+@pytest.mark.parametrize("crashes", [False, True])
+def test_a_corrupt_replica_is_copied_again(cluster: Cluster, leads: bool, crashes: bool) -> None:
+    id = cluster.state.leader if leads else cluster.state.leader % 3 + 1
+    cluster.flip(id)
+    cluster.read_damage(id)
+    cluster.until(lambda: cluster.kept(id), 2)
+    assert cluster.state.leader not in (id, -1)
+    assert id not in cluster.state.isr
+    assert cluster.problem(id)
+    if crashes:
+        cluster.world.machines[id].stop(power=True)
+        assert cluster.kept(id)
+        cluster.start(id)
+        assert cluster.kept(id)
+    cluster.write(3)
+    cluster.assert_repaired()
+
+
+@pytest.mark.parametrize("segment", [0, 2, -1, None])
+def test_a_replica_that_starts_without_a_segment(cluster: Cluster, segment: int | None) -> None:
+    id = cluster.state.leader
+    cluster.stop(id)
+    cluster.remove(id, segment)
+    cluster.start(id)
+    assert cluster.problem(id)
+    cluster.assert_repaired()
+
+
+def alone_in_sync(cluster: Cluster) -> tuple[int, list[int]]:
+    """Stop all brokers so that the leader is the last in sync. Returns it and the others."""
+    id = cluster.state.leader
+    others = [each for each in (1, 2, 3) if each != id]
+    for other in others:
+        cluster.broker(other).replicas.peers.unfollow(cluster.broker(other).replicas.replica(TOPIC, 0))
+        cluster.broker(other).replicas.peers.follow = lambda _follower: None
+    cluster.write(1)
+    cluster.until(lambda: cluster.state.isr == (id,))
+    for other in others:
+        cluster.world.machines[other].stop(power=False)
+    cluster.stop(id)
+    return id, others
+
+
+@pytest.mark.parametrize("segment", [0, 2])
+def test_the_only_replica_in_sync_hands_over_once_another_has_caught_up(cluster: Cluster, segment: int) -> None:
+    id, _ = alone_in_sync(cluster)
+    cluster.remove(id, segment)
+    for machine in cluster.world.machines.values():
+        machine.start()
+    cluster.assert_repaired()
+
+
+@pytest.mark.parametrize("segment", [-1, None])
+def test_a_replica_without_its_tail_makes_no_other_truncate(cluster: Cluster, segment: int | None) -> None:
+    id, others = alone_in_sync(cluster)
+    cluster.remove(id, segment)
+    if segment is not None:
+        cluster.remove(id, -2)
+    for machine in cluster.world.machines.values():
+        machine.start()
+    cluster.world.run(6000)
+    assert cluster.state.leader == -1
+    assert cluster.problem(id)
+    assert [cluster.log(other).end_offset for other in others] == [30, 30]
+
+
+def test_a_leader_checks_what_a_follower_keeps_rejecting(cluster: Cluster) -> None:
+    leader, follower = cluster.state.leader, cluster.state.leader % 3 + 1
+    partition, offset = cluster.broker(leader).replicas.get(TOPIC, 0), cluster.bases[1]
+
+    def serve() -> None:
+        partition.fetched_by(follower, -1, offset, 0)
+        piece = partition.log.read(offset, 1000, upto=30, at_least_one=True)
+        try:
+            piece.prove()
+        finally:
+            piece.release()
+
+    serve()
+    cluster.flip(leader)
+    serve()  # these bytes count as checked
+    with pytest.raises(CorruptData):
+        serve()
+    cluster.until(lambda: cluster.state.leader != leader)
+    cluster.assert_repaired()
+
+
+def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluster) -> None:
+    away = cluster.state.leader
+    cluster.stop(away)
+    cluster.until(lambda: all(cluster.log(id).under_replicated for id in cluster.running()))
+    cluster.start(away)
+    cluster.until(lambda: not any(cluster.log(id).under_replicated for id in (1, 2, 3)))
