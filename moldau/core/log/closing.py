@@ -30,6 +30,7 @@ class LastFlush(NamedTuple):
     start_offsets: bytes
     high_watermarks: bytes
     broker_epoch: int
+    segment_list: bytes = b""
 
 
 def write_last(files: Files, last: LastFlush) -> None:
@@ -42,6 +43,8 @@ def write_last(files: Files, last: LastFlush) -> None:
     sync_paths(files, [*captured, *last.unsynced], last.filesystem)
     write_offsets(files, last.root, last.start_offsets, last.high_watermarks)
     files.write_file(f"{last.root}/{names.RECOVERY_POINTS_FILE}", last.recovery_points)
+    if last.segment_list:
+        files.write_file(f"{last.root}/{names.SEGMENTS_FILE}", last.segment_list)
     written = f"{last.root}/{names.WRITTEN_POINTS_FILE}"
     if files.exists(written):
         files.unlink(written)

@@ -50,6 +50,7 @@ from moldau.core.log.replacing import Replaced, Replacement
 from moldau.core.log.reserve import Reserve
 from moldau.core.log.retention import Retention
 from moldau.core.log.segment import Segment
+from moldau.core.log.segment_list import encode_segment_list, take_segment_list
 from moldau.core.log.syncing import SyncRounds, sync_method
 from moldau.core.log.writer import CallSoon, LogWriter
 
@@ -182,6 +183,7 @@ class LogDirectory:
         marker = f"{self.path}/{names.CLEAN_FILE}"
         self.clean = self._files.exists(marker)
         written = {} if self.clean else read_written_points(self._files, self.path)
+        listed = take_segment_list(self._files, self.path)
         if self.clean:
             self.last_broker_epoch = decode_clean_shutdown(self._files.read_file(marker))
             self._files.unlink(marker)
@@ -210,7 +212,7 @@ class LogDirectory:
         for key in found.keys:
             synced = recovery.get(key, 0)
             point = max(synced, written.get(key, 0))
-            hints = Hints(self.clean, point, synced, starts.get(key), cleaned.get(key, 0))
+            hints = Hints(self.clean, point, synced, starts.get(key), cleaned.get(key, 0), listed=listed.get(key))
             log = self._new_log(*key, ZERO_UUID)
             log.last_watermark = watermarks.get(key, 0)
             loaders[log] = Loader(self._files, log, hints)
@@ -658,6 +660,7 @@ class LogDirectory:
         changed = 3 * len(captures) + sum(len(part.paths) for part in unsynced)
         filesystem = self._handle if changed > self.checkpoints.by_filesystem_at else None
         last = LastFlush(self.path, captures, unsynced, filesystem, points, *self._offsets(), self._broker_epoch)
+        last = last._replace(segment_list=encode_segment_list(self.logs.values(), points))
         self._workers.files.submit(partial(write_last, self._files, last), self._closed)
 
     def _closed(self, _: object, failure: BaseException | None) -> None:

@@ -55,6 +55,7 @@ from moldau.core.log.proving import Proof
 from moldau.core.log.replacing import finish_replacements
 from moldau.core.log.room import is_room
 from moldau.core.log.segment import NO_TIMESTAMP, Segment
+from moldau.core.log.segment_list import Sizes, lost_segments
 
 logger = logging.getLogger(__name__)
 
@@ -79,6 +80,7 @@ class Hints(NamedTuple):
     start_offset: int | None
     cleaned: int = 0  # everything below was compacted
     own: bool = False  # this process wrote or checked all of it: nothing has to be checked again
+    listed: Sizes | None = None  # its segments at the last shutdown, if it is compacted
 
 
 class Loader:
@@ -106,6 +108,7 @@ class Loader:
         self._from_disk: Segment | None = None  # the cache has nothing of it that the disk does not have
         self._start = 0  # where what is to be checked of that segment begins
         self._cleaned = hints.cleaned
+        self._listed = hints.listed if hints.clean else None
         self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
         self._lost_segments: list[int] = []  # base offsets of segments whose indexes describe records that are gone
         self.result = Recovered()
@@ -175,6 +178,8 @@ class Loader:
             log.mark_missing(missing(Kind.TAIL, log.end_offset, self._synced))
         if expected_start < log.start_offset:
             log.mark_missing(missing(Kind.HEAD, expected_start, log.start_offset))
+        if self._listed:
+            self._lost_segments += lost_segments(self._listed, {each.base_offset: each.size for each in log.segments})
         for segment, following in pairwise(log.segments):
             base, limit = segment.base_offset, following.base_offset
             end = segment.end_offset() if segment.size else base
