@@ -12,9 +12,9 @@ from typing import Any, Union
 
 import msgspec
 
-from moldau.eventstore.callbacks import require_sync, sync_result
 from moldau.eventstore.errors import InvalidEvent, UnknownEvent
 from moldau.eventstore.log import Payload, Stored
+from moldau.worker.user_code import require_sync, sync_result
 
 Upcast = Callable[[dict[str, Any]], msgspec.Struct]
 

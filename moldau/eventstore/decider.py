@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from moldau.eventstore.callbacks import require_sync
+from moldau.worker.user_code import require_sync
 
 S = TypeVar("S")  # a state
 C = TypeVar("C")  # a command

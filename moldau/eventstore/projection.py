@@ -25,10 +25,10 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from moldau.client.errors import Unreachable
-from moldau.eventstore.callbacks import require_sync, sync_result
 from moldau.eventstore.positions import Position
 from moldau.eventstore.store import Recorded, Store
 from moldau.worker.backoff import Backoff
+from moldau.worker.user_code import require_sync, sync_result
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine, Table

@@ -25,7 +25,6 @@ import msgspec
 from moldau.client.config import Connection, from_java
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import KafkaError, MoldauError
-from moldau.eventstore.callbacks import sync_result
 from moldau.eventstore.codec import Codec, Upcast
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, StoreError, UnknownEvent
@@ -37,6 +36,7 @@ from moldau.eventstore.native import TopicLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.turns import Turns
 from moldau.worker.tracing import Tracer, ambient_tracer
+from moldau.worker.user_code import sync_result
 
 DEFAULT_SERVER = "localhost:9092"
 ID_BYTES_MAX = 36

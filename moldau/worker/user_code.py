@@ -1,9 +1,14 @@
-"""What a user's own module raised, in one line that names the place: a connector, a stream program, a projection."""
+"""Calls into users' code (a connector, a stream program, a projection): what is rejected, and how errors are shown."""
 
 from __future__ import annotations
 
+import inspect
 import traceback
 from pathlib import Path
+from types import AsyncGeneratorType, CoroutineType
+from typing import TypeVar
+
+T = TypeVar("T")
 
 _OURS = str(Path(__file__).parents[1])
 
@@ -20,3 +25,19 @@ def blamed(error: BaseException) -> str:
             if not frame.filename.startswith((_OURS, "<frozen ")):
                 place = f"{frame.filename}, line {frame.lineno}: "
     return f"{place}{type(error).__name__}: {what}"
+
+
+def sync_result(result: T, role: str) -> T:
+    """Return `result`. Raises TypeError if it is work that would never run."""
+    if isinstance(result, CoroutineType | AsyncGeneratorType):
+        if isinstance(result, CoroutineType):
+            result.close()
+        raise TypeError(f"{role} returned the result of an `async def`, which is never awaited: use a plain function")
+    return result
+
+
+def require_sync(function: object, role: str) -> None:
+    """Raises TypeError for an `async def`, also in a partial or as `__call__`."""
+    for each in (function, type(function).__call__):
+        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
+            raise TypeError(f"{role} is an `async def`, which would never be awaited: use a plain function")
