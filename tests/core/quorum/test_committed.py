@@ -77,3 +77,22 @@ def test_a_file_that_does_not_match_the_log_is_ignored(content: bytes) -> None:
     node.start()
     assert node.quorum.committed.offset == 1  # the batch that opened the epoch
     world.settle()
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_if_the_old_leader_survives_one_side_stops_and_its_log_is_kept(seed: int) -> None:
+    """It may be elected again. Then the voters that started anew are the ones that stop."""
+    world = stopped_cluster(seed)
+    one, two, survivor = sorted(world.nodes.values(), key=lambda node: node.quorum.leader_id == node.id)
+    world.agreed = world.leads = lambda *_: None  # type: ignore[method-assign]
+    world._look = lambda: None  # type: ignore[method-assign]
+    for node in (one, two):
+        wipe(node)
+        node.start()
+    world.run(8000)
+    append(world, b"new", 2)
+    before = dict(survivor.log.stored)
+    survivor.start()
+    with pytest.raises(Broken, match="does not have the metadata"):
+        world.run(10_000)
+    assert before.items() <= survivor.log.stored.items()
