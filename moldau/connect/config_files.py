@@ -80,8 +80,8 @@ def from_json(content: Any, where: str) -> dict[str, str]:
     if unknown:
         raise ConfigError(f"{where}: {', '.join(sorted(unknown))}: beside config there is only name")
     settings = texts(content["config"], where)
-    if "name" in content:
-        own = str(content["name"])
+    if content.get("name") is not None:
+        own = _text("name", content["name"], where)
         if settings.setdefault("name", own) != own:
             raise ConfigError(f"{where}: the connector is called {own}, and in its config {settings['name']}")
     return settings

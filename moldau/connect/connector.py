@@ -6,13 +6,14 @@ starts a new one from what is stored. Never here: topics, converters, transactio
 
 from __future__ import annotations
 
+import inspect
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
 
 from moldau.connect.records import Offsets, Positions, SinkRecord, SourceBatch, TopicPartition
-from moldau.connect.settings import declared, parse_settings
+from moldau.connect.settings import BadSettings, declared, parse_settings
 
 
 class BadRecords(Exception):
@@ -34,9 +35,11 @@ class Connector:
     """
 
     version: ClassVar[str] = "1"
+    once = False  # whether the worker ends when there is nothing more: what waits for more is to come out then
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Raises BadSettings."""
+        _require_plain_methods(type(self))
         self.name = name
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
         self.counts: Counter[str] = Counter()  # what is worth a metric: self.counts["unparsed_lines"] += 1
@@ -48,11 +51,16 @@ class Connector:
     def stop(self) -> None:
         """Let go of everything. Called once, also where `start` failed."""
 
+    def interrupt(self) -> None:
+        """Cancel the call that is blocked, so that it raises. The only method that is called from another thread.
+
+        Called repeatedly while a task does not end after it was asked to stop.
+        """
+
 
 class SourceConnector(Connector, ABC):
     """Reads somewhere, for topics."""
 
-    once = False  # whether the worker ends when there is nothing more: what waits for more is to come out then
     gives_same_keys = False  # whether all its batches are `SameKeyRecords`, which a worker stores in fewer steps
 
     @abstractmethod
@@ -75,6 +83,12 @@ class SinkConnector(Connector, ABC):
     """Writes what stands in topics somewhere else."""
 
     takes_rows = False  # whether it is quicker with RowRecords, where the worker can make them
+    exact_numbers = False  # whether a JSON number comes as a Decimal if a float would change its digits
+    stores_offsets = False  # whether `put` stores offsets with the data, so that a restart repeats no record
+
+    # Set by the worker.
+    skips_bad_records = True  # False: the first bad record fails the task, so BadRecords need not name the others
+    topic_ids: Mapping[str, str] = {}  # by name, before `open`: a stored offset is valid only for the same id
 
     @abstractmethod
     def start(self) -> None:
@@ -124,3 +138,27 @@ class SinkConnector(Connector, ABC):
 
 def _answered() -> None:
     """For a `put` that waited for the answer."""
+
+
+_METHODS = (
+    *("check", "start", "stop", "interrupt", "poll", "committed"),
+    *("open", "change_offsets", "put", "begin_put", "flush", "close"),
+)
+
+
+def _require_plain_methods(kind: type[Connector]) -> None:
+    """Nothing would await an `async def put`, and its records would be committed as written. Raises BadSettings."""
+    base = SinkConnector if issubclass(kind, SinkConnector) else SourceConnector
+    for name in _METHODS:
+        if hasattr(base, name) and hasattr(kind, name):
+            try:
+                require_sync(getattr(kind, name), f"{kind.__name__}.{name}")
+            except TypeError as error:
+                raise BadSettings({"connector.class": str(error)}) from None
+
+
+def require_sync(function: object, role: str) -> None:
+    """Raises TypeError for an `async def`, also in a partial or as `__call__`."""
+    for each in (function, type(function).__call__):
+        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
+            raise TypeError(f"{role} is an `async def`, which would never be awaited: use a plain function")

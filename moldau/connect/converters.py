@@ -5,20 +5,24 @@ it is the payload alone. Kafka Connect's logical types have these forms in JSON:
 
     decimal    base64 of the unscaled number, or a JSON number with decimal.format=NUMERIC
     timestamp  milliseconds since 1970      date  days since 1970      time  milliseconds since midnight
+
+NaN and the infinities are the strings "NaN", "Infinity" and "-Infinity".
 """
 
 from __future__ import annotations
 
 import base64
 import codecs
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal
+from decimal import MAX_PREC, Context, Decimal, Inexact
 from itertools import repeat
 from typing import Any, NamedTuple, Protocol, get_args
 
 import msgspec
 
+from moldau.connect.json_numbers import NON_FINITE, exact_number, may_need_decimals, non_finite_text
 from moldau.connect.records import Rows, Schema, SchemaType, Texts
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
 
@@ -27,7 +31,11 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_DAY = _EPOCH.date()
 _MS = timedelta(milliseconds=1)
 
+_DAY_MS = 86_400_000
+
 _DECODER = msgspec.json.Decoder()
+_EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
+_EXACT = Context(prec=MAX_PREC, traps=[Inexact])
 
 # What JSON has as it is.
 _PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw})
@@ -62,6 +70,8 @@ class Converted(NamedTuple):
 
 class Converter(Protocol):
     """All raise ConversionFailed. None stays None: a tombstone."""
+
+    exact_numbers: bool = False  # whether a number without a schema is read as a Decimal if a float would change it
 
     def encode(self, value: Any, schema: Schema | None) -> bytes | None: ...
 
@@ -167,7 +177,7 @@ class JsonConverter(Converter):
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
         if value is None and schema is None:
             return None
-        payload = _to_json(value, self._numeric)
+        payload = _to_json(value, self._numeric, schema, self._with_schemas)
         if not self._with_schemas:
             return payload
         return b'{"schema":%b,"payload":%b}' % (self._schema_of(value, schema), payload)
@@ -202,62 +212,79 @@ class JsonConverter(Converter):
             return Converted(None, None)
         try:
             if not self._with_schemas:
-                return Converted(msgspec.json.decode(content), None)
+                return Converted(self._decode_plain(content), None)
             envelope = msgspec.json.decode(content, type=_Envelope)
             schema, read = self._reader(bytes(envelope.schema))
             return Converted(read(envelope.payload), schema)
+        except ConversionFailed:
+            raise
         except msgspec.ValidationError as error:
+            if not self._with_schemas:
+                raise ConversionFailed(f"it has a number that cannot be read: {error}") from None
             raise ConversionFailed(
                 f"schemas.enable=true needs {{'schema': ..., 'payload': ...}}, and this is something else ({error}); "
                 "set schemas.enable=false for plain JSON"
             ) from None
-        except msgspec.DecodeError as error:
+        except (ValueError, RecursionError) as error:  # also invalid UTF-8
             raise ConversionFailed(f"it is no JSON: {error}") from None
+
+    def _decode_plain(self, content: bytes | msgspec.Raw) -> Any:
+        return (_EXACT_DECODER if self.exact_numbers else _DECODER).decode(content)
+
+    def _needs_exact(self, contents: Sequence[bytes | None]) -> bool:
+        return self.exact_numbers and may_need_decimals(b" ".join(filter(None, contents)))
 
     def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
         if self._with_schemas or None in contents:
             return super().decode_all(contents)
+        decoder = _EXACT_DECODER if self._needs_exact(contents) else _DECODER
         try:
-            return list(map(_DECODER.decode, contents)), repeat(None)  # type: ignore[arg-type]
-        except msgspec.DecodeError as error:
+            return list(map(decoder.decode, contents)), repeat(None)  # type: ignore[arg-type]
+        except (ValueError, RecursionError) as error:
             raise ConversionFailed(f"it is no JSON: {error}") from None
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        return None if self._with_schemas else self._rows.read(contents)
+        return None if self._with_schemas else self._rows.read(contents, self._needs_exact(contents))
 
     def _reader(self, written: bytes) -> tuple[Schema | None, Callable[[msgspec.Raw], Any]]:
         known = self._read.get(written)
         if known is None:
             content = msgspec.json.decode(written)
             schema = None if content is None else _schema_from_json(content)
-            known = (schema, _DECODER.decode if schema is None else _payload_reader(schema))
+            known = (schema, self._decode_plain if schema is None else _payload_reader(schema))
             if len(self._read) >= self._known_max:
                 self._read.clear()
             self._read[written] = known
         return known
 
 
+class _RowDecoders(NamedTuple):
+    fast: msgspec.json.Decoder[Any]
+    exact: msgspec.json.Decoder[Any]
+
+
 class _RowReader:
     """Reads JSON objects that have the fields of the first one, without a dict for each."""
 
     def __init__(self) -> None:
-        self._decoders: dict[tuple[str, ...], msgspec.json.Decoder[Any]] = {}  # by the names of the fields
+        self._decoders: dict[tuple[str, ...], _RowDecoders] = {}  # by the names of the fields
         self._passes = 0  # so many batches are not tried, since the fields differed
 
-    def read(self, contents: Sequence[bytes | None]) -> Rows | None:
+    def read(self, contents: Sequence[bytes | None], exact: bool) -> Rows | None:
         if self._passes:
             self._passes -= 1
             return None
         try:
-            first = _DECODER.decode(contents[0] or b"")
+            first = _EXACT_DECODER.decode(contents[0] or b"")
             fields = tuple(first) if type(first) is dict else ()
-            decode = (self._decoders.get(fields) or self._learn(fields)).decode
+            decoders = self._decoders.get(fields) or self._learn(fields)
+            decode = (decoders.exact if exact else decoders.fast).decode
             return Rows(fields, list(map(msgspec.structs.astuple, map(decode, contents))))  # type: ignore[arg-type]
-        except (ValueError, TypeError):  # msgspec's errors are ValueErrors; None is no JSON
+        except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is no JSON
             self._passes = _PASSES
             return None
 
-    def _learn(self, fields: tuple[str, ...]) -> msgspec.json.Decoder[Any]:
+    def _learn(self, fields: tuple[str, ...]) -> _RowDecoders:
         """Raises ValueError, also for names that msgspec does not take."""
         if not fields or len(self._decoders) >= _SHAPES_MAX:
             raise ValueError("no fields, or too many kinds of them")
@@ -265,7 +292,9 @@ class _RowReader:
         row = msgspec.defstruct(
             "Row", [(name, Any) for name in names], rename=names, forbid_unknown_fields=True, gc=False
         )
-        self._decoders[fields] = msgspec.json.Decoder(row)
+        self._decoders[fields] = _RowDecoders(
+            msgspec.json.Decoder(row), msgspec.json.Decoder(row, float_hook=exact_number)
+        )
         return self._decoders[fields]
 
 
@@ -291,7 +320,10 @@ def infer(value: Any) -> Schema:
     if isinstance(value, dict):
         return Schema("struct", optional=True, fields={name: infer(each) for name, each in value.items()})
     if isinstance(value, list | tuple):
-        return Schema("array", optional=True, items=infer(value[0] if value else None))
+        items = [each for each in value if each is not None]
+        if items and all(isinstance(each, Decimal) for each in items):
+            items = [max(items, key=_scale)]
+        return Schema("array", optional=True, items=infer(items[0] if items else None))
     if isinstance(value, Decimal):
         return Schema("decimal", optional=True, scale=_scale(value))
     for kind, name in _TYPES:
@@ -309,24 +341,44 @@ _TYPES: tuple[tuple[type, str], ...] = (
 )
 
 
-def _to_json(value: Any, numeric: bool) -> bytes:
+def _to_json(value: Any, numeric: bool, schema: Schema | None = None, infers: bool = False) -> bytes:
+    """`infers`: whether a value without a schema is written with the inferred one."""
     kind = type(value)
     try:
         if kind in _PLAIN or (kind is dict and _PLAIN.issuperset(map(type, value.values()))):
-            return msgspec.json.encode(value)
-        return msgspec.json.encode(_to_payload(value, numeric))
+            plain = msgspec.json.encode(value)
+            # msgspec writes null for NaN and the infinities.
+            if b"null" not in plain or not _has_non_finite(value.values() if kind is dict else (value,)):
+                return plain
+        if numeric:
+            schema = None  # only the unscaled form of a decimal depends on it
+        elif schema is None and infers:
+            schema = infer(value)
+        return msgspec.json.encode(_to_payload(value, numeric, schema))
     except (TypeError, UnicodeEncodeError, ValueError) as error:
         raise ConversionFailed(f"it cannot be written as JSON: {error}") from None
 
 
-def _to_payload(value: Any, numeric: bool) -> Any:
+def _has_non_finite(values: Iterable[Any]) -> bool:
+    return not all(math.isfinite(each) for each in values if type(each) is float)
+
+
+def _to_payload(value: Any, numeric: bool, schema: Schema | None) -> Any:
     """`value` with what JSON lacks in the forms above."""
+    if isinstance(value, float):
+        return value if math.isfinite(value) else non_finite_text(value)
+    if type(value) in _PLAIN:
+        return value
     if isinstance(value, dict):
-        return {name: _to_payload(each, numeric) for name, each in value.items()}
+        fields, items = ({}, None) if schema is None else (schema.fields, schema.items)
+        return {name: _to_payload(each, numeric, fields.get(name, items)) for name, each in value.items()}
     if isinstance(value, list | tuple):
-        return [_to_payload(each, numeric) for each in value]
+        return [_to_payload(each, numeric, None if schema is None else schema.items) for each in value]
     if isinstance(value, Decimal):
-        return msgspec.Raw(format(value, "f").encode()) if numeric else _unscaled(value)
+        scale = _scale(value)
+        if numeric:
+            return msgspec.Raw(format(value, "f").encode())
+        return _unscaled(value, schema.scale if schema is not None and schema.type == "decimal" else scale)
     if isinstance(value, datetime):
         if value.tzinfo is None:
             raise ValueError("a datetime without a time zone")
@@ -345,10 +397,11 @@ def _scale(value: Decimal) -> int:
     return -exponent
 
 
-def _unscaled(value: Decimal) -> str:
-    _scale(value)
-    sign, digits, _ = value.as_tuple()
-    number = int("".join(map(str, digits))) * (-1 if sign else 1)  # arithmetic of decimals would round
+def _unscaled(value: Decimal, scale: int) -> str:
+    shifted = value.scaleb(scale, _EXACT)
+    number = int(shifted)
+    if number != shifted:
+        raise ValueError(f"{value} has more digits than the scale {scale} of its schema")
     return base64.b64encode(number.to_bytes((number + (number < 0)).bit_length() // 8 + 1, "big", signed=True)).decode()
 
 
@@ -444,7 +497,7 @@ def _optional(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
     def read(value: Any) -> Any:
         try:
             return None if value is None else convert(value)
-        except (TypeError, ValueError, OverflowError, AttributeError) as error:
+        except (TypeError, ValueError, ArithmeticError, AttributeError) as error:
             raise ConversionFailed(f"{value!r} does not fit its schema: {error}") from None
 
     return read
@@ -452,8 +505,31 @@ def _optional(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 def _decimal(value: Any, scale: int) -> Decimal:
     if isinstance(value, str):
-        return Decimal(f"{int.from_bytes(base64.b64decode(value, validate=True), 'big', signed=True)}E{-scale}")
+        return scaled(base64.b64decode(value, validate=True), scale)
     return Decimal(str(value))
+
+
+def scaled(unscaled: bytes, scale: int) -> Decimal:
+    """The decimal for Kafka Connect's binary form."""
+    return Decimal(int.from_bytes(unscaled, "big", signed=True)).scaleb(-scale, _EXACT)
+
+
+def _float(value: Any) -> Any:
+    if isinstance(value, list):  # a PostgreSQL array with several dimensions has the schema of one
+        return [_float(each) for each in value]
+    if isinstance(value, str):
+        return NON_FINITE.get(value, value)
+    return float(value) if isinstance(value, Decimal) else value
+
+
+def _time(value: int) -> time:
+    if not 0 <= value < _DAY_MS:
+        raise ValueError("a time is less than 24 hours")
+    return (datetime.min + value * _MS).time()
+
+
+def _exact_float(value: Any) -> Any:
+    return float(value) if type(value) is int else _float(value)
 
 
 Readers = Mapping[str, Callable[[Any], Any]]
@@ -462,6 +538,8 @@ _READERS: Readers = {
     "bytes": lambda value: base64.b64decode(value, validate=True),
     "timestamp": lambda value: _EPOCH + value * _MS,
     "date": lambda value: _EPOCH_DAY + timedelta(days=value),
-    "time": lambda value: (datetime.min + value * _MS).time(),
+    "time": _time,
+    "float": _float,
+    "double": _float,
 }
-_EXACT_READERS: Readers = {**_READERS, "float": float, "double": float}
+_EXACT_READERS: Readers = {**_READERS, "float": _exact_float, "double": _exact_float}

@@ -53,6 +53,11 @@ class DeadLetters:
         if self._settings.log_errors:
             shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
             logger.error("%s: %s: %s%s", self._config.name, place, why, shown)
+        elif self._task.skipped == 1:
+            # Without the reason: it may quote the record, which only errors.log.enable allows.
+            logger.warning(
+                "%s skips %s; errors.log.enable=true logs each such record and why", self._config.name, place
+            )
         if self._settings.dead_letters is not None:
             self._keep(self._settings.dead_letters, message, self._headers(message, stage, error, why))
 

@@ -155,8 +155,8 @@ class RestApi:
         return Reply(status=status)
 
     def _restart(self, request: Request) -> Reply:
-        tasks = request.query.get("includeTasks", "false") == "true"
-        only_failed = request.query.get("onlyFailed", "false") == "true"
+        tasks = request.query.get("includeTasks", "false").lower() == "true"
+        only_failed = request.query.get("onlyFailed", "false").lower() == "true"
         name = request.path["name"]
         self._worker.restart(name, tasks=tasks, only_failed=only_failed)
         if not tasks and not only_failed:
@@ -216,7 +216,7 @@ class RestApi:
     def _validate(self, request: Request) -> Any:
         plugin = request.path["plugin"]
         given = texts(_object(request), "the request")
-        if given.setdefault("connector.class", plugin) != plugin:
+        if not _is_same_plugin(given.setdefault("connector.class", plugin), plugin):
             raise Refused(
                 400, f"Included connector type {given['connector.class']} does not match request type {plugin}"
             )
@@ -281,6 +281,10 @@ def _location(name: str) -> str:
 
 def _type(kind: type[Connector]) -> str:
     return "source" if issubclass(kind, SourceConnector) else "sink"
+
+
+def _is_same_plugin(one: str, other: str) -> bool:
+    return one == other or any({one, other} <= {plugin.name, *plugin.aliases} for plugin in BUILT_IN)
 
 
 def _settings_of(plugin: str) -> list[Setting[Any]]:

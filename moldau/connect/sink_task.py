@@ -7,6 +7,8 @@ committed before a failure comes again.
 from __future__ import annotations
 
 import logging
+import math
+import re
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -16,22 +18,26 @@ from typing import Any, NamedTuple
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Message
 from confluent_kafka import TopicPartition as KafkaPartition
 
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.denials import GROUP, denial
+from moldau.client.errors import NotFound
 from moldau.client.headers import all_headers, headers_of
 from moldau.connect.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, WorkerSettings
-from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.connector import BadRecords, SinkConnector, require_sync
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.dead_letters import DeadLetters, Stage
 from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
 from moldau.connect.rights import require_sink_rights
 from moldau.connect.tasks import State, Task, TaskFailed
+from moldau.connect.topic_ids import TopicIds
 from moldau.worker.tracing import HEADER, Tracer
 
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # so long a stop may wait for a quiet topic
 _ANSWER_S = 30.0
+_ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _BATCH = 5000  # records given to the sink at once, at most
 
 
@@ -102,6 +108,9 @@ class SinkTask:
         self._records = 0  # since the last commit
         self._at_end: set[TopicPartition] = set()
         self._assigned: set[TopicPartition] = set()
+        self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
+        self._cluster = Cluster(self._connection)
+        self._topic_ids = TopicIds(self._cluster)
         self._has_joined = False
         self._failure: BaseException | None = None  # of a callback, where nothing may be raised
         self._sink: SinkConnector
@@ -112,7 +121,10 @@ class SinkTask:
         sink = self._config.make()
         assert isinstance(sink, SinkConnector)
         sink.counts = self._task.counts
-        self._sink = sink
+        sink.once = self._task.once
+        sink.skips_bad_records = self._settings.tolerance == "all"
+        self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
+        self._sink = self._task.connector = sink
         try:
             require_sink_rights(self._connection, self._config, group_of(self._config.name), self._settings.topics)
             sink.start()
@@ -143,6 +155,8 @@ class SinkTask:
             sink.stop()
 
     def _work(self) -> None:
+        if self._task.once and not self._has_topics():
+            return
         pattern = self._settings.pattern
         topics = self._settings.topics if pattern is None else [f"^({pattern})$"]
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
@@ -153,19 +167,56 @@ class SinkTask:
             self._settle()  # also where reading fails: the records before that are good
         self._commit()
 
+    def _has_topics(self) -> bool:
+        """Without a topic no assignment comes, for which --once would wait. Raises NotFound, Unreachable."""
+        name, pattern = self._config.name, self._settings.pattern
+        if pattern is not None:
+            if any(_matches(pattern, topic.name) for topic in self._cluster.topics()):
+                return True
+            logger.warning("%s: no topic matches topics.regex=%s", name, pattern)
+            return False
+        missing: list[NotFound] = []
+        for topic in self._settings.topics:
+            try:
+                self._cluster.topics([topic])
+            except NotFound as error:
+                missing.append(error)
+        if len(missing) == len(self._settings.topics):
+            raise missing[0]  # the task is retried: a source of this worker may be about to create the topic
+        for each in missing:
+            logger.warning("%s: %s", name, each)
+        return True
+
     def _read_and_write(self) -> None:
         due = time.monotonic() + self._commit_s
+        read_s = time.monotonic()
         while not self._task.stopping.asked:
             if self._task.is_paused is not (self._task.state is State.PAUSED):
                 self._pause_or_go_on()
             messages = self._read()
             if messages:
+                self._check_topic_ids()
                 self._put(messages)
+            if messages or self._task.is_paused:
+                read_s = time.monotonic()
+            elif self._task.once and time.monotonic() - read_s > _ONCE_SILENCE_S:
+                raise TaskFailed(
+                    f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
+                    "its topics; check them with `moldau cluster health`"
+                )
             if time.monotonic() >= due:
                 self._commit()
                 due = time.monotonic() + self._commit_s
             if self._task.once and self._has_joined and self._at_end >= self._assigned:
                 break
+
+    def _check_topic_ids(self) -> None:
+        try:
+            self._topic_ids.check()
+        except BaseException:
+            self._settle()
+            self._written.clear()  # offsets of the old topic must not be committed for the new one
+            raise
 
     def _read(self) -> list[Message]:
         """The first message as soon as it comes, with what else is there by then."""
@@ -201,23 +252,49 @@ class SinkTask:
             last = _last_offsets(messages)
         after = {TopicPartition(*place): offset + 1 for place, offset in last.items()}
         self._task.topics.update(place.topic for place in after)
+        # A producer that is faster than the sink would keep --once from ever seeing the end.
+        self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
         records: Sequence[SinkRecord]
         try:
             records, sources = self._rows(messages, after) or self._converted(messages), messages
         except ConversionFailed:  # each is tried for itself
             self._settle()  # this may be the end of the task, and the records before are good
-            found = [(record, each) for each in messages if (record := self._converted_alone(each)) is not None]
-            records, sources = [record for record, _ in found], [each for _, each in found]
+            records, sources = self._converted_one_by_one(messages)
         self._settle()
         if records:
             self._send(records, sources)
         self._beyond = after
 
+    def _converted_one_by_one(self, messages: Sequence[Message]) -> tuple[list[SinkRecord], list[Message]]:
+        records: list[SinkRecord] = []
+        sources: list[Message] = []
+        try:
+            for message in messages:
+                if (record := self._converted_alone(message)) is not None:
+                    records.append(record)
+                    sources.append(message)
+        except TaskFailed:
+            self._write_before_failure(records, sources)
+            raise
+        return records, sources
+
+    def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+        """Write the records before a bad one, so that the target does not depend on where the batch began.
+
+        A sink without offsets of its own would get them again at each restart.
+        """
+        if records and self._sink.stores_offsets:
+            self._send(records, sources)
+            self._settle()
+
     def _send(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
         """Give records to the sink. Its answer waits for `_settle`, so that the next ones are read meanwhile."""
+        self._dead.flush()  # first: the sink may store offsets beyond the skipped records
         try:
             if self._tracer is None:
-                self._sent = _Sent(records, sources, self._sink.begin_put(records))
+                finish = self._sink.begin_put(records)
+                require_sync(finish, "the function that begin_put returns")
+                self._sent = _Sent(records, sources, finish)
             else:
                 self._trace(self._tracer, records)
                 self._sent = _Sent(records, sources, lambda: None)
@@ -238,6 +315,9 @@ class SinkTask:
         self._written |= beyond
 
     def _send_without(self, bad: BadRecords, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+        if bad.reasons and not self._sink.skips_bad_records:
+            first = min(bad.reasons)
+            self._write_before_failure(records[:first], sources[:first])
         for index, why in sorted(bad.reasons.items()):
             self._dead.take(sources[index], Stage.TASK_PUT, bad, f"the target refuses it: {why}")
         rest = [record for index, record in enumerate(records) if index not in bad.reasons]
@@ -349,6 +429,11 @@ class SinkTask:
         try:
             self._settle()
             places = [TopicPartition(each.topic, each.partition) for each in partitions]
+            self._topic_ids.assign({place.topic for place in places})
+            self._sink.topic_ids = self._topic_ids.ids
+            if self._task.once and places:
+                ends = self._cluster.offsets(places, latest=True)
+                self._ends = {TopicPartition(*place): offset for place, offset in ends.items()}
             own = self._sink.open(places) if places else {}
             consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
             if self._task.state is State.PAUSED:
@@ -385,6 +470,13 @@ class SinkTask:
             self._committed.pop(place, None)
         if places:
             self._sink.close(places)
+
+
+def _matches(pattern: str, topic: str) -> bool:
+    try:
+        return re.fullmatch(pattern, topic) is not None
+    except re.error:
+        return True  # the consumer has another dialect, and decides
 
 
 def _last_offsets(messages: Sequence[Any]) -> dict[tuple[str, int], int]:

@@ -85,6 +85,7 @@ class SourceTask:
         assert isinstance(source, SourceConnector)
         source.counts = self._task.counts
         source.once = self._task.once
+        self._task.connector = source
         try:
             self._open()
             source.start(self._stored.positions)

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable
 from enum import StrEnum
 
+from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.backoff import Backoff
@@ -63,6 +64,7 @@ class Task:
         self.skipped = 0  # passed over because of errors.tolerance
         self.counts: Counter[str] = Counter()  # the connector's own
         self.topics: set[str] = set()  # that it wrote to, or read from
+        self.connector: Connector | None = None  # the current instance, for `interrupt`
         self._run = run
         self._backoff = backoff
         self._woken = threading.Event()
@@ -89,6 +91,14 @@ class Task:
         self.stopping.ask()
         self._woken.set()
 
+    def interrupt(self) -> None:
+        """Have the connector cancel the call in which this task is blocked."""
+        if self.connector is not None and self.alive:
+            try:
+                self.connector.interrupt()
+            except Exception as error:  # noqa: BLE001 - a connector may raise anything
+                logger.warning("%s could not be interrupted: %s", self.name, summary(error))
+
     def join(self, deadline: float) -> bool:
         """Wait for the end until `deadline`, of the monotonic clock; whether it came."""
         if self._thread.ident is not None:
@@ -106,6 +116,11 @@ class Task:
         self._backoff.succeeded()
 
     def _work(self) -> None:
+        self._run_with_restarts()
+        if self.skipped:
+            logger.warning("%s skipped %d records because of errors.tolerance=all", self.name, self.skipped)
+
+    def _run_with_restarts(self) -> None:
         while not self.stopping.asked:
             try:
                 self._run(self)
@@ -115,6 +130,9 @@ class Task:
                 self.failure, self.trace, self.state = error, trace_of(error), State.FAILED
                 wait_s = self._backoff.failed() if not isinstance(error, TakenOver) else self._backoff.longest_s
                 if self.once and (self._backoff.tries == _ONCE_TRIES or isinstance(error, TaskFailed | ConfigError)):
+                    return
+                if self.stopping.asked:
+                    logger.warning("%s stopped before it could commit: %s", self.name, summary(error))
                     return
                 self._report(error, wait_s)
                 self._woken.wait(wait_s)

@@ -25,6 +25,9 @@ from moldau.worker.tracing import tracer_of
 
 logger = logging.getLogger("moldau.connect")
 
+_INTERRUPT_AFTER_S = 3.0  # so long a stopping task may finish its batch undisturbed
+_INTERRUPT_AGAIN_S = 0.5  # it may have been between two calls
+
 
 class UnknownConnector(MoldauError):
     """There is no connector of that name."""
@@ -203,7 +206,14 @@ class Worker:
         for task in tasks:
             task.ask_to_stop()
         deadline = time.monotonic() + self.settings.stop_ms / 1000
-        late = [task.name for task in tasks if not task.join(deadline)]
+        until = time.monotonic() + min(_INTERRUPT_AFTER_S, self.settings.stop_ms / 2000)
+        while blocked := [task for task in tasks if not task.join(min(until, deadline))]:
+            for task in blocked:
+                task.interrupt()
+            if time.monotonic() >= deadline:
+                break
+            until = time.monotonic() + _INTERRUPT_AGAIN_S
+        late = [task.name for task in blocked]
         for name in late:
             logger.warning("%s does not end; what it has not committed comes again", name)
         return late

@@ -56,3 +56,8 @@ def test_a_worker_and_several_connectors() -> None:
 def test_files_that_are_wrong_are_named(files: dict[str, str], why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         read({name: content.encode() for name, content in files.items()})
+
+
+def test_a_name_that_is_null_is_missing() -> None:
+    with pytest.raises(ConfigError, match="name: it is missing"):
+        read({"a.json": b'{"name": null, "config": {"connector.class": "JdbcSink"}}'})

@@ -45,3 +45,13 @@ def test_a_put_in_two_steps_is_a_put(tmp_path: Path) -> None:
 
 def test_bad_records_say_which_and_why() -> None:
     assert str(BadRecords({2: "no id"})) == "record 2: no id"
+
+
+@pytest.mark.parametrize(
+    ("base", "method"), [(JsonLines, "put"), (JsonLines, "flush"), (Lines, "poll"), (Lines, "stop")]
+)
+def test_an_async_method_is_rejected(base: type, method: str) -> None:
+    async def never_awaited(*_: object) -> None: ...
+
+    with pytest.raises(BadSettings, match=rf"Mine\.{method} .*async def"):
+        type("Mine", (base,), {method: never_awaited})("c", {"file": "a"})

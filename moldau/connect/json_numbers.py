@@ -1,0 +1,39 @@
+"""JSON numbers that a float would change, and floats that JSON does not have."""
+
+from __future__ import annotations
+
+import math
+import re
+from decimal import Decimal, InvalidOperation
+
+NON_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}  # as Kafka Connect writes them
+
+_DIGITS_AS_ZERO = bytes.maketrans(b"123456789.E+", b"0000000000e-")
+_TRAILING_ZERO = re.compile(rb"\.[0-9]+0(?![^,}\]\s])")
+
+
+def may_need_decimals(content: bytes) -> bool:
+    """Whether JSON may have a number with more than 15 digits, an extreme exponent, or a scale as in 12.50.
+
+    This is much faster than a call of `exact_number` for each number.
+    """
+    outline = content.translate(_DIGITS_AS_ZERO)
+    if b"0" * 16 in outline or b"0e000" in outline or b"0e-000" in outline:
+        return True
+    return _TRAILING_ZERO.search(content) is not None
+
+
+def exact_number(text: str) -> float | Decimal:
+    """A JSON number as a float if that keeps its digits, or else as a Decimal. Raises ValueError."""
+    number = float(text)
+    if repr(number) == text or not may_need_decimals(text.encode()):
+        return number
+    try:
+        return Decimal(text)
+    except InvalidOperation:
+        raise ValueError(f"the number {text[:40]} is out of range") from None
+
+
+def non_finite_text(value: float) -> str:
+    """The text for NaN or an infinity."""
+    return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
