@@ -18,9 +18,12 @@ Rows = Sequence[Sequence[Any]]
 
 
 class Ahead:
-    """See the module. `batch`: how many rows are taken at once. `together`: rows with the same last value are."""
+    """See the module. `batch`: how many rows are taken at once.
 
-    def __init__(self, batch: int, *, together: bool = False) -> None:
+    `together`: rows that end with so many equal values are taken together.
+    """
+
+    def __init__(self, batch: int, *, together: int = 0) -> None:
         self.limit = batch  # of the next query
         self._batch = batch
         self._together = together
@@ -46,10 +49,11 @@ class Ahead:
         rows, first = self._rows, self._taken
         end = min(first + most, len(rows))
         if self._together and end < len(rows):
-            while end > first and rows[end - 1][-1] == rows[end][-1]:
+            tail = slice(-self._together, None)
+            while end > first and rows[end - 1][tail] == rows[end][tail]:
                 end -= 1
             if end == first:  # more rows have one value than are asked for
-                while end < len(rows) and rows[end][-1] == rows[first][-1]:
+                while end < len(rows) and rows[end][tail] == rows[first][tail]:
                     end += 1
         self._taken = end
         if end == len(rows):

@@ -8,8 +8,8 @@ from moldau.connect.sql.database import Database
 from moldau.connect.sql.sqlite import SQLite
 
 
-def connect(address: Address, *, writes: bool) -> Database:
-    """Raises ConnectionError."""
+def connect(address: Address, *, writes: bool, once: bool = False) -> Database:
+    """With `once`, no statement waits for a lock without a limit. Raises ConnectionError."""
     if isinstance(address, SQLiteAddress):
         return SQLite(address, writes=writes)
     try:
@@ -17,4 +17,4 @@ def connect(address: Address, *, writes: bool) -> Database:
     except ImportError as missing:
         reason = "PostgreSQL needs psycopg: pip install 'moldau[connect]'"
         raise BadSettings({"connection.url": reason}) from missing
-    return PostgreSQL(address)
+    return PostgreSQL(address, writes=writes, once=once)

@@ -5,9 +5,11 @@ A Database is one connection. Not here: which rows go where (sink.py), and where
 
 from __future__ import annotations
 
+import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import datetime
 from typing import Any, ClassVar, NamedTuple
 
 import sqlalchemy as sa
@@ -15,7 +17,7 @@ from sqlalchemy.engine.interfaces import ReflectedColumn
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
-from moldau.connect.sql.values import Kind, kind_of
+from moldau.connect.sql.values import Kind, convert, kind_of
 
 OFFSETS_TABLE = "moldau_connect_offsets"
 
@@ -34,19 +36,56 @@ class TableChanged(Exception):
     """Somebody has changed a table's columns since it was looked at. Nothing of the transaction stays."""
 
 
+class Traits(NamedTuple):
+    """What decides how a batch may be written to a table. The defaults allow nothing."""
+
+    is_view: bool = False  # or anything else without INSERT ... ON CONFLICT
+    row_by_row: bool = True  # a statement with many rows could behave differently: triggers, references to itself
+    is_ordered: bool = True  # other tables refer to it, or it has an exclusion constraint
+    has_checks: bool = True  # a row can be rejected for more than its types and NOT NULL
+    can_stage: bool = False  # the user may create temporary tables
+    unique: frozenset[frozenset[str]] = frozenset()  # the columns of unique indexes; none for one with expressions
+    not_null: frozenset[str] = frozenset()
+    required: frozenset[str] = frozenset()  # NOT NULL without a default
+    numbered: frozenset[str] = frozenset()  # with a default from a sequence
+    comparable: frozenset[str] = frozenset()  # whose values are equal in the database exactly if they are in Python
+
+    def is_independent(self, keys: Sequence[str]) -> bool:
+        """Whether the order of changes with different keys makes no difference."""
+        if self.row_by_row or self.is_ordered or not self.numbered <= set(keys):
+            return False
+        return not keys or (self.comparable >= set(keys) and self.unique <= {frozenset(keys)})
+
+
 class Table:
     """A table as it stood in the database when it had this `shape`."""
 
     def __init__(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], shape: object = None) -> None:
         self.name = name
         self.shape = shape
+        self.traits = Traits()
         self.columns = dict(columns)
         self.kinds: dict[str, Kind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}
 
+    def identities(self, keys: Sequence[str], rows: Iterable[Sequence[Any]]) -> list[Hashable]:
+        """Converted values of comparable columns, such that those of one row are equal."""
+        forms = [_identity_of(self.columns[key]) for key in keys]
+        if not any(forms):
+            return list(map(tuple, rows))
+        return [tuple(to(value) if to else value for to, value in zip(forms, row, strict=True)) for row in rows]
+
     def column(self, field: str) -> str | None:
         """The column for a field: of the same name, or else of the same letters in another case."""
         return field if field in self.kinds else self._folded.get(field.casefold())
+
+
+def _identity_of(column: TypeEngine[Any]) -> Callable[[Any], Any] | None:
+    if isinstance(column, sa.Uuid):
+        return lambda value: str(value).lower().strip("{}").replace("-", "")
+    if kind_of(column) is Kind.DECIMAL:
+        return lambda value: value if value == value else "NaN"
+    return None
 
 
 Rows = Sequence[Sequence[Any]]
@@ -58,6 +97,7 @@ class Database(ABC):
     """Use it as a context manager for a transaction, which an exception rolls back."""
 
     refusals: ClassVar[tuple[type[Exception], ...]]  # what the driver raises for data that never fits
+    statement_errors: ClassVar[tuple[type[Exception], ...]]  # and for a statement that the user may not run
 
     has_schemas: ClassVar[bool] = True
     works_alone: ClassVar[bool] = False  # whether it takes rows in while this process does something else
@@ -65,6 +105,7 @@ class Database(ABC):
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine
         self._connection = engine.connect()
+        self._driver: Any = self._connection.connection.driver_connection
 
     @property
     def connection(self) -> sa.Connection:
@@ -79,6 +120,16 @@ class Database(ABC):
     def transaction(self) -> Iterator[None]:
         with self.connection.begin():
             yield
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """A part of a transaction, which an exception rolls back."""
+        with self.connection.begin_nested():
+            yield
+
+    @abstractmethod
+    def interrupt(self) -> None:
+        """Cancel the running statement. Called from another thread."""
 
     def close(self) -> None:
         self._connection.close()
@@ -100,7 +151,9 @@ class Database(ABC):
         shape = self.shape(name)  # first, so that it tells of a change meanwhile
         inspector = sa.inspect(self.connection)
         try:
-            found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
+            with warnings.catch_warnings():
+                warnings.filterwarnings("ignore", "Did not recognize type")  # such columns are read and written as text
+                found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
         except sa.exc.NoSuchTableError:
             return None
         return Table(name, {str(column["name"]): column["type"] for column in found}, shape)
@@ -178,13 +231,22 @@ class Database(ABC):
     def partition(self, name: TableName) -> Partition:
         """What a table is called in stored positions, as Confluent's JDBC source has it."""
 
+    def former_partitions(self, name: TableName) -> list[Partition]:
+        """What it is called by older versions of that source and its drivers."""
+        return [{"table": str(name)}]
+
     @abstractmethod
     def readable(self, table: Table, column: str) -> sa.ColumnElement[Any]:
         """A column in a query for records."""
 
     @abstractmethod
-    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-        """The schema of a column, and its values for records."""
+    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        """The schema of a column, or one for each value if they differ, and its values for records."""
+
+    def is_unique(self, table: Table, column: str) -> bool:
+        """Whether no two rows can have the same value in a column. In a transaction."""
+        key = sa.inspect(self.connection).get_pk_constraint(table.name.table, table.name.schema)
+        return key["constrained_columns"] == [column]
 
     def is_indexed(self, name: TableName, column: str) -> bool:
         """Whether rows are found by this column without reading all of them."""
@@ -198,9 +260,9 @@ class Database(ABC):
         del indexed
         return select.where(sa.or_(*(column.between(*ends) for ends in ranges))).limit(limit)
 
-    def writers(self, name: TableName) -> frozenset[str]:
-        """The running transactions that have taken a number, or may write to this table."""
-        del name
+    def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
+        """The running transactions that write to this table, or have taken a number for its column `counting`."""
+        del name, counting
         return frozenset()
 
     def time_column(self, table: Table, names: Sequence[str]) -> Column:
@@ -210,8 +272,12 @@ class Database(ABC):
         return columns[0] if len(columns) == 1 else sa.func.coalesce(*columns)
 
     @abstractmethod
-    def now(self, column: TypeEngine[Any], delay_ms: int) -> Any:
-        """The database's time so long ago, for `is_before`."""
+    def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> Any:
+        """The time up to which no new transaction will write rows, minus the delay, for `is_before`."""
+
+    @abstractmethod
+    def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
+        """A time that Confluent's source has stored, for `a_time`. In a transaction."""
 
     @abstractmethod
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
@@ -222,7 +288,11 @@ class Database(ABC):
         del column
         return value
 
-    # For the sink:
+    # For the sink. The result of each call is that of its rows applied one by one.
+
+    def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        """Values for a column. Raises ValueError for one that does not fit, or that the column would change."""
+        return convert(table.kinds[column], values)
 
     @abstractmethod
     def insert(self, table: Table, columns: Sequence[str], rows: Rows) -> None:

@@ -5,9 +5,9 @@ A type that Kafka Connect does not know becomes its text, from which the sink ma
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from datetime import UTC
-from decimal import Context, Decimal
+from collections.abc import Sequence
+from datetime import UTC, date, datetime, time
+from functools import lru_cache
 from typing import Any
 
 import sqlalchemy as sa
@@ -16,7 +16,7 @@ from sqlalchemy.types import TypeEngine
 from moldau.connect.records import Schema, SchemaType
 from moldau.connect.sql.values import Kind, convert, kind_of
 
-_EXACT = Context(prec=150_000)  # more digits than PostgreSQL has
+_TEXT = Schema("string", optional=True)
 _PLAIN: dict[Kind, SchemaType] = {
     Kind.BOOLEAN: "boolean",
     Kind.FLOAT: "double",
@@ -36,22 +36,54 @@ def is_read_as_text(column: TypeEngine[Any]) -> bool:
     """Whether a column's values are to be asked for as text."""
     if isinstance(column, sa.ARRAY):
         return kind_of(column.item_type) not in _ITEMS
+    if isinstance(column, sa.Time):
+        return column.timezone  # Kafka Connect's time has no zone
     return kind_of(column) in (Kind.JSON, Kind.OTHER)
 
 
-def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-    """The schema of a column, and its values for records."""
+def parsed_times(kind: Kind, texts: Sequence[str | None]) -> list[Any]:
+    """Dates or times for PostgreSQL's texts. Those that Python does not have, such as infinity, stay text."""
+    parse = date.fromisoformat if kind is Kind.DATE else _time if kind is Kind.TIME else _timestamp
+
+    def parsed(text: str) -> Any:
+        try:
+            return text if text.endswith("BC") else parse(text)
+        except (ValueError, OverflowError):
+            return text
+
+    return [None if text is None else parsed(text) for text in texts]
+
+
+def _time(text: str) -> time | str:
+    return text if text.startswith("24") else time.fromisoformat(text)
+
+
+def _timestamp(text: str) -> datetime:
+    at = datetime.fromisoformat(text)
+    return at if at.tzinfo is None else at.astimezone(UTC)
+
+
+def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+    """The schema of a column, and its values for records.
+
+    Where values need different schemas there is one for each: a record does not depend on the others of its batch.
+    """
     kind = kind_of(column)
+    if is_read_as_text(column):
+        return _TEXT, values
     if kind is Kind.DECIMAL:
-        return _decimals(values)
+        return _decimals(values, getattr(column, "scale", None) or 0)
     if kind is Kind.LOCAL_TIMESTAMP:  # taken as UTC
-        values = [None if value is None else value.replace(tzinfo=UTC) for value in values]
-    if isinstance(column, sa.ARRAY) and not is_read_as_text(column):
-        return Schema("array", optional=True, items=_schema(column.item_type)), values
-    return _schema(column), values
+        values = [value.replace(tzinfo=UTC) if isinstance(value, datetime) else value for value in values]
+    schema = _schema(column)
+    if schema.type != "string" and str in map(type, values):
+        return [_TEXT if isinstance(value, str) else schema for value in values], values
+    return schema, values
 
 
 def _schema(column: TypeEngine[Any]) -> Schema:
+    if isinstance(column, sa.ARRAY):
+        return Schema("array", optional=True, items=_schema(column.item_type))
     kind = kind_of(column)
     if kind is Kind.INTEGER:
         small, big = isinstance(column, sa.SmallInteger), isinstance(column, sa.BigInteger)
@@ -59,15 +91,18 @@ def _schema(column: TypeEngine[Any]) -> Schema:
     return Schema("float" if isinstance(column, sa.REAL) else _PLAIN[kind], optional=True)
 
 
-def _decimals(values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-    """All with the digits after the point that the longest one needs: a schema has one scale."""
-    exponents = {value.as_tuple().exponent for value in values if value is not None}
-    if not all(isinstance(each, int) for each in exponents):
-        return Schema("string", optional=True), [None if value is None else str(value) for value in values]  # NaN
-    if len(exponents) > 1:
-        unit = Decimal((0, (1,), min(exponents)))
-        values = [None if value is None else value.quantize(unit, context=_EXACT) for value in values]
-    return Schema("decimal", optional=True, scale=-min(exponents, default=0)), values
+def _decimals(values: Sequence[Any], declared_scale: int) -> tuple[Schema | list[Schema], Sequence[Any]]:
+    """Each with its own scale. NaN and the infinities are text."""
+    exponents = [-max(declared_scale, 0) if value is None else value.as_tuple().exponent for value in values]
+    different = set(exponents)
+    if not all(isinstance(each, int) for each in different):
+        values = [value if value is None or value.is_finite() else str(value) for value in values]
+    return (_decimal_schema(different.pop()) if len(different) == 1 else list(map(_decimal_schema, exponents))), values
+
+
+@lru_cache(maxsize=1000)
+def _decimal_schema(exponent: int | str) -> Schema:
+    return Schema("decimal", optional=True, scale=-exponent) if isinstance(exponent, int) else _TEXT
 
 
 def loose_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
@@ -84,7 +119,7 @@ def loose_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema,
     if not found:
         stored = {Kind.INTEGER: "int64", Kind.FLOAT: "double", Kind.DECIMAL: "double", Kind.BYTES: "bytes"}
         return Schema(stored.get(kind, "string"), optional=True), values  # type: ignore[arg-type]
-    if found == {int, float}:
+    if found == {int, float} and all(abs(value) <= 2**53 for value in values if type(value) is int):
         return Schema("double", optional=True), convert(Kind.FLOAT, values)
     if len(found) > 1:
         return Schema("string", optional=True), convert(Kind.TEXT, values)
@@ -98,5 +133,3 @@ _WRITTEN_AS_TEXT = {
     Kind.LOCAL_TIMESTAMP: Kind.TIMESTAMP,
 }
 _STORED: dict[type, SchemaType] = {int: "int64", float: "double", str: "string", bytes: "bytes"}
-
-ToField = Callable[[TypeEngine[Any], Sequence[Any]], tuple[Schema, Sequence[Any]]]

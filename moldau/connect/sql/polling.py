@@ -7,17 +7,24 @@ from __future__ import annotations
 
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
-from datetime import datetime
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from itertools import repeat
 from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 
 from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
 from moldau.connect.sql.ahead import Ahead
-from moldau.connect.sql.database import Database, Table
+from moldau.connect.sql.database import Database, Selected, Table
 from moldau.connect.sql.gaps import Gaps, Settling
 from moldau.connect.sql.values import Kind
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_TEXT = Schema("string", optional=True)
+_NANOS = "timestamp_nanos"
+_SCHEMAS_MAX = 1000
 
 
 class Asked(NamedTuple):
@@ -31,6 +38,8 @@ class Asked(NamedTuple):
     delay_ms: int
     gap_ms: int
     gaps: int
+    once: bool = False  # whether to end with the rows that were there at the start
+    microseconds: bool = False  # whether times are written as text, which keeps them
 
 
 class TablePoller(ABC):
@@ -43,7 +52,8 @@ class TablePoller(ABC):
         self._db = database
         self._topic = topic
         self._asked = asked
-        self._schema: Schema | None = None
+        self._schemas: dict[tuple[str, ...], Schema] = {}
+        self.truncated: Counter[str] = Counter()  # values with microseconds, by column; the source reports them
         self._read_columns_of(table)
 
     def _read_columns_of(self, table: Table) -> None:
@@ -76,30 +86,61 @@ class TablePoller(ABC):
 
     def _batch(self, rows: Sequence[Sequence[Any]], position: Position | None) -> SourceBatch:
         """Records of rows, which may have more at their end than the columns."""
-        fields = [
-            self._db.field(self._table.columns[name], values)
-            for name, values in zip(self._names, zip(*rows, strict=True), strict=False)
-        ]
-        schema = Schema("struct", fields={name: each for name, (each, _) in zip(self._names, fields, strict=True)})
-        if schema != self._schema:
-            self._schema = schema  # the same object for the same schema: converters remember it
+        fields = [self._field(name, values) for name, values in zip(self._names, zip(*rows, strict=True), strict=False)]
+        columns = [each for each, _ in fields]
+        schemas: Iterable[Schema]
+        if any(isinstance(each, list) for each in columns):
+            of_rows = zip(*(each if isinstance(each, list) else [each] * len(rows) for each in columns), strict=True)
+            known: dict[tuple[int, ...], Schema] = {}
+            schemas = [
+                known.get(ids := tuple(map(id, row))) or known.setdefault(ids, self._struct(row)) for row in of_rows
+            ]
+        else:
+            schemas = repeat(self._struct([each for each in columns if isinstance(each, Schema)]))
         values = [dict(zip(self._names, row, strict=True)) for row in zip(*(each for _, each in fields), strict=True)]
-        records = [SourceRecord(self._topic, value, value_schema=self._schema) for value in values]
+        records = [
+            SourceRecord(self._topic, value, value_schema=each) for value, each in zip(values, schemas, strict=False)
+        ]
         if self._key:
             records = [self._with_key(record) for record in records]
         return SourceBatch(records, self._db.partition(self._table.name), position)
 
+    def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        schema, values = self._db.field(self._table.columns[name], values)
+        if self._table.kinds[name] in (Kind.TIME, Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP):
+            is_time = isinstance(schema, list) or schema.type in ("time", "timestamp")
+            if is_time and self._asked.microseconds:
+                return _TEXT, [_iso_text(each) for each in values]
+            if finer := sum(getattr(each, "microsecond", 0) % 1000 != 0 for each in values):
+                self.truncated[name] += finer
+        return schema, values
+
+    def _struct(self, columns: Sequence[Schema]) -> Schema:
+        """The same object for the same schema: converters remember it."""
+        key = (*self._names, *map(repr, columns))
+        if key not in self._schemas:
+            if len(self._schemas) >= _SCHEMAS_MAX:
+                self._schemas.clear()
+            self._schemas[key] = Schema("struct", fields=dict(zip(self._names, columns, strict=True)))
+        return self._schemas[key]
+
     def _with_key(self, record: SourceRecord) -> SourceRecord:
-        assert self._schema is not None
-        key, fields = record.value, self._schema.fields
+        assert record.value_schema is not None
+        key, fields = record.value, record.value_schema.fields
         if len(self._key) == 1:
             [name] = self._key
             return SourceRecord(
-                self._topic, record.value, key[name], value_schema=self._schema, key_schema=fields[name]
+                self._topic, record.value, key[name], value_schema=record.value_schema, key_schema=fields[name]
             )
         schema = Schema("struct", fields={name: fields[name] for name in self._key})
         key = {name: key[name] for name in self._key}
-        return SourceRecord(self._topic, record.value, key, value_schema=self._schema, key_schema=schema)
+        return SourceRecord(self._topic, record.value, key, value_schema=record.value_schema, key_schema=schema)
+
+
+def _iso_text(value: Any) -> Any:
+    if value is None or isinstance(value, str):
+        return value
+    return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
 class WholeTable(TablePoller):
@@ -125,7 +166,11 @@ class WholeTable(TablePoller):
 
 
 class Counting(TablePoller):
-    """Rows by a column that counts up. See gaps.py for those that come late."""
+    """Rows by a column that counts up. See gaps.py for those that come late.
+
+    Rows with the same number come in one batch. If the column is not unique, the position also has the `count` of the
+    rows with the last number, which shows when more of them arrive.
+    """
 
     def __init__(
         self, database: Database, table: Table, topic: str, asked: Asked, stored: Position | None, column: str
@@ -140,9 +185,48 @@ class Counting(TablePoller):
         self._gaps = Gaps.parse(str((stored or {}).get("gaps") or ""))
         self._settled: int | None = None
         self._settling: Settling[int] | None = None
-        self._ahead = Ahead(asked.rows)
+        self._is_unique = database.is_unique(table, name)
+        self._ahead = Ahead(asked.rows, together=not self._is_unique)
+        count = (stored or {}).get("count")
+        self._count = None if count is None else int(count)
+        self._seen: Counter[int] = Counter()  # hashes of the rows with the last number that this poller has read
+        self._end: int | None = None  # with `once`: the highest number at the start
 
     def read(self) -> SourceBatch | None:
+        if self._asked.once and self._end is None:
+            self._end = self._top()
+        elif self._end is not None and self._last is not None and self._last >= self._end and not self._ahead:
+            return self._repeated()
+        return self._repeated() or self._next()
+
+    def _repeated(self) -> SourceBatch | None:
+        """Rows that got the last number after it was read. After a restart all its rows come again."""
+        if self._is_unique or self._last is None or self._ahead:
+            return None
+        with self._db.snapshot():
+            self._has_new_columns()
+            same = self._select.add_columns(self._column).where(self._column == self._last)
+            rows = self._db.connection.execute(same).all()
+        count, seen = self._count, self._seen
+        self._count, self._seen = len(rows), Counter(map(_digest, rows))
+        if count is None or len(rows) <= count:
+            return None
+        new = []
+        for row in rows:
+            seen[digest := _digest(row)] -= 1
+            if seen[digest] < 0:
+                new.append(row)
+        return self._batch(new, self._position())
+
+    def _whole(self, select: Selected, rows: Sequence[Any], limit: int) -> Sequence[Any]:
+        """The rows of a query with a limit, and the others that have the number of the last one."""
+        if self._is_unique or len(rows) < limit:
+            return rows
+        end = rows[-1][-1]
+        rest = self._db.connection.execute(select.where(self._column == end)).all()
+        return [*(row for row in rows if row[-1] != end), *rest]
+
+    def _next(self) -> SourceBatch | None:
         if self._ahead and len(self._gaps) < self._asked.gaps:
             return self._found((), self._ahead.take(self._asked.rows))
         self._ahead.clear()
@@ -160,8 +244,8 @@ class Counting(TablePoller):
             late: Sequence[Any] = ()
             if self._gaps.ranges:
                 within = self._db.within(select, self._column, self._gaps.ranges, limit, indexed=indexed)
-                late = self._db.connection.execute(within).all()
-            self._gaps.fill([int(row[-1]) for row in late])
+                late = self._whole(select, self._db.connection.execute(within).all(), limit)
+            self._gaps.fill({int(row[-1]) for row in late})
             if over and len(late) < limit:
                 assert self._settling is not None
                 self._settled = self._settling.number
@@ -170,22 +254,36 @@ class Counting(TablePoller):
             self.is_waiting = len(self._gaps) >= self._asked.gaps
             if not self.is_waiting and len(late) < limit:
                 after = self._column.is_not(None) if self._last is None else self._column > self._last
-                self._ahead.put(self._db.connection.execute(select.where(after).limit(self._ahead.limit)).all())
-        if len(self._ahead) == self._ahead.limit and not self._db.is_indexed(self._table.name, self._name):
+                rows = self._db.connection.execute(select.where(after).limit(self._ahead.limit)).all()
+                self._ahead.put(self._whole(select, rows, self._ahead.limit))
+        if len(self._ahead) >= self._ahead.limit and not self._db.is_indexed(self._table.name, self._name):
             self._ahead.ask_for_more()
-        return self._found(late, self._ahead.take(limit - len(late)))
+        return self._found(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
     def _found(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
         """Move on behind these rows."""
         numbers = [int(row[-1]) for row in new]
+        if self._table.kinds[self._name] is Kind.DECIMAL and numbers != [row[-1] for row in new]:
+            raise ValueError(f"the column {self._name} of {self._table.name} does not count up: it has fractions")
         if self._db.has_late_rows:
             self._gaps.skip(self._last, numbers, self._settled)
         if numbers:
             self._last = numbers[-1]
+            if not self._is_unique:
+                self._seen = Counter(map(_digest, new[numbers.index(self._last) :]))
+                self._count = self._seen.total()
         rows = [*late, *new]
         if not rows:
             return None
-        return self._batch(rows, {"incrementing": self._last, **({"gaps": str(self._gaps)} if self._gaps else {})})
+        return self._batch(rows, self._position())
+
+    def _position(self) -> Position:
+        position: dict[str, int | str | None] = {"incrementing": self._last}
+        if self._gaps:
+            position["gaps"] = str(self._gaps)
+        if not self._is_unique and self._count is not None:
+            position["count"] = self._count
+        return position
 
     def _top(self) -> int | None:
         """The highest number that is there."""
@@ -197,14 +295,19 @@ class Counting(TablePoller):
     def _begin_to_settle(self, top: int | None) -> None:
         seen = [number for number in (top, self._last) if number is not None]  # the rows up to there may be deleted
         if seen:
-            writers = self._db.writers(self._table.name)  # after the highest number was seen
+            writers = self._db.writers(self._table.name, self._name)  # after the highest number was seen
             self._settling = Settling(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
         """Whether the next snapshot has everything up to a number that was there some time ago."""
         if self._settling is None:
             return False
-        return self._settling.is_over(self._db.writers(self._table.name), time.monotonic(), self._asked.gap_ms / 1000)
+        writers = self._db.writers(self._table.name, self._name)
+        return self._settling.is_over(writers, time.monotonic(), self._asked.gap_ms / 1000)
+
+
+def _digest(row: Sequence[Any]) -> int:
+    return hash(repr(tuple(row)))
 
 
 class Changed(TablePoller):
@@ -219,11 +322,15 @@ class Changed(TablePoller):
         self._time = database.time_column(table, names)
         self._number = None if counting is None else database.column(self._column_name(counting))
         self._last = None if stored is None else stored.get("timestamp")
+        if stored is not None and isinstance(self._last, int) and (database.has_late_rows or _NANOS in stored):
+            self._last = database.jdbc_time(table, self._time, self._type, _jdbc_time(stored))
         self._last_number = None if stored is None else stored.get("incrementing")
         self._until: Any = None
         self._settling: Settling[Any] | None = None
         self._indexed_by = names[0] if len(names) == 1 else None
-        self._ahead = Ahead(asked.rows, together=counting is None)
+        is_unique = counting is not None and database.is_unique(table, self._column_name(counting))
+        self._together = 0 if is_unique else 1 if counting is None else 2
+        self._ahead = Ahead(asked.rows, together=self._together)
 
     def read(self) -> SourceBatch | None:
         if self._ahead:
@@ -238,11 +345,14 @@ class Changed(TablePoller):
             new = select.where(self._db.is_before(self._time, self._until), *self._after())
             rows = self._db.connection.execute(new.limit(self._ahead.limit)).all()
             is_full = len(rows) == self._ahead.limit
-            if self._number is None and is_full:
-                # Rows of one time come together: the position could not say how many of them were read.
-                end = rows[-1][-1]
-                rows = [row for row in rows if row[-1] != end] or (
-                    self._db.connection.execute(select.where(self._time == self._db.a_time(end, self._type))).all()
+            if self._together and is_full:
+                # Rows of one time and number come together: the position could not say how many of them were read.
+                end = tuple(rows[-1][-len(order) :])
+                same = [self._time == self._db.a_time(end[0], self._type)]
+                if self._number is not None:
+                    same.append(self._number == end[1])
+                rows = [row for row in rows if tuple(row[-len(order) :]) != end] or (
+                    self._db.connection.execute(select.where(*same)).all()
                 )
         self._ahead.put(rows)
         if is_full and not (self._indexed_by and self._db.is_indexed(self._table.name, self._indexed_by)):
@@ -271,13 +381,25 @@ class Changed(TablePoller):
 
     def _look_at_the_clock(self) -> None:
         """Read up to a time once all who wrote at that time are done: their rows have an earlier one."""
+        if self._asked.once and self._until is not None:
+            return
         if self._settling is None:
-            with self._db.transaction():
-                until = self._db.now(self._type, self._asked.delay_ms)
-            self._settling = Settling(until, self._db.writers(self._table.name), 0.0)
-        self.is_waiting = not self._settling.is_over(self._db.writers(self._table.name), 0.0, 0.0)
+            with self._db.snapshot():
+                until = self._db.now(self._table, self._time, self._type, self._asked.delay_ms)
+            writers = self._db.writers(self._table.name)
+            self._settling = Settling(until, writers, 0.0)
+        else:
+            writers = self._db.writers(self._table.name)
+        self.is_waiting = not self._settling.is_over(writers, 0.0, 0.0)
         if not self.is_waiting:
             self._until, self._settling = self._settling.number, None
+
+
+def _jdbc_time(stored: Position) -> datetime:
+    """Confluent's source stores milliseconds since 1970, and the whole fraction of the second again in nanoseconds."""
+    seconds, millis = divmod(int(stored["timestamp"] or 0), 1000)
+    nanos = int(stored.get(_NANOS) or millis * 1_000_000)
+    return _EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
 
 
 def poller(database: Database, table: Table, topic: str, asked: Asked, stored: Position | None) -> TablePoller:

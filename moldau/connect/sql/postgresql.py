@@ -1,41 +1,64 @@
-"""PostgreSQL by psycopg: rows go in by COPY, the quickest way that there is.
+"""PostgreSQL by psycopg.
 
-COPY only adds. What changes or deletes rows copies into a temporary table first, from which one statement does it all.
+Many rows go in by COPY: straight into the table, or into a temporary one from which a statement upserts or deletes.
+Few rows, and those of a table where that could give another result (see `Traits`), get a statement each, and many of
+these are sent together.
+
+Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
-from datetime import datetime, timedelta
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime, time, timedelta
 from operator import itemgetter
 from typing import Any
 
 import psycopg
 import sqlalchemy as sa
-from sqlalchemy.dialects.postgresql import JSONB
+from psycopg.adapt import Transformer
+from psycopg.pq import Format
+from sqlalchemy.dialects.postgresql import DOMAIN, JSONB
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
+from moldau.connect.sql import catalog
 from moldau.connect.sql.address import PostgreSQLAddress
+from moldau.connect.sql.batching import without_repeats
 from moldau.connect.sql.database import Column, Database, Rows, Selected, Table, TableChanged, TableName
-from moldau.connect.sql.fields import field, is_read_as_text
-from moldau.connect.sql.values import Kind, text_of
+from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
+from moldau.connect.sql.limits import BaseType, changed, require_unchanged
+from moldau.connect.sql.literals import input_text, literal
+from moldau.connect.sql.values import Kind, convert, kind_of
 
-_WRITERS = """
-SELECT DISTINCT virtualtransaction FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation
-WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND mode = 'RowExclusiveLock'
-AND (relkind = 'S' OR relation = to_regclass(%s)) AND pid IS DISTINCT FROM pg_backend_pid()
-"""
-_SHAPE = """
-SELECT string_agg(concat_ws(' ', attrelid, attnum, atttypid, atttypmod, attname), ',' ORDER BY attnum)
-FROM pg_attribute WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped
-"""
-# Of the times that Python has, in any time zone. PostgreSQL has others, infinity above all.
-_TIMES = "0001-01-02", "9999-12-30"
 _LONGEST_NAME = 63  # bytes
-# Temporary tables that are kept: the end of each transaction locks and empties all of them.
-_COPIES_MAX = 32
+_COPY_ROWS = 8  # fewer rows are faster as statements
+_STAGE_ROWS = 100  # the same for a temporary table, which also leaves dead rows in the catalog
+_STAGING = "pg_temp.moldau_staging"
+_CANCEL_S = 5.0
+_DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
+_LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '5s', true) WHERE current_setting('lock_timeout') = '0'"
+# The server's or the user's settings could round floats, or print values in a form that another server misreads.
+_SNAPSHOT = """
+SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
+SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL extra_float_digits = 3
+"""
+# now() is the start of a transaction, which may write its first row later. One that is older holds nothing back.
+_CLOCK = """
+SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM pg_stat_activity
+WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
+AND xact_start > clock_timestamp() - interval '2 seconds' AND application_name <> 'moldau'
+"""
+_TEMPORAL = (Kind.DATE, Kind.TIME, Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP)
+_TIME_TYPES = ("time", "timetz", "timestamp", "timestamptz")
+_FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]")
+_PLAIN_NUMBER = re.compile(r"-?[0-9]+[.][0-9]+")
+
+
+class _Table(Table):
+    types: dict[str, BaseType]
 
 
 class PostgreSQL(Database):
@@ -47,46 +70,89 @@ class PostgreSQL(Database):
         psycopg.errors.RaiseException,  # by a trigger of the user's
         psycopg.errors.WithCheckOptionViolation,
     )
+    statement_errors = (psycopg.ProgrammingError,)
     works_alone = True
-    # A COPY whose rows are sent, and whose answer nobody waited for yet; and its table.
-    _copying: tuple[ExitStack, Table] | None = None
 
-    def __init__(self, address: PostgreSQLAddress) -> None:
+    def __init__(self, address: PostgreSQLAddress, *, writes: bool = True, once: bool = False) -> None:
         def connect() -> psycopg.Connection[Any]:
-            return psycopg.connect(**{"fallback_application_name": "moldau", **address.parameters})  # type: ignore[arg-type]
+            return psycopg.connect(prepare_threshold=None, **{**_DEFAULTS, **address.parameters})  # type: ignore[arg-type]
 
+        self._writes = writes
+        self._once = once
+        self._copying: ExitStack | None = None  # a COPY whose rows are sent, and whose response nobody waited for yet
+        self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
+        self._written: dict[TableName, Table] = {}  # by those two
+        self._indexed: dict[tuple[TableName, str], bool] = {}
         try:
             super().__init__(sa.create_engine("postgresql+psycopg://", creator=connect, poolclass=sa.NullPool))
         except sa.exc.DBAPIError as error:
             raise ConnectionError(f"PostgreSQL does not answer: {' '.join(str(error.orig).split())}") from None
         with self.transaction():
             self._schema = self.connection.scalar(sa.select(sa.func.current_schema()))
-        # With the shape of the table then; the one that was used last stands last.
-        self._copies: dict[TableName, tuple[str, object]] = {}
-        self._copies_made = 0
-        self._indexed: dict[tuple[TableName, str], bool] = {}
+
+    def interrupt(self) -> None:
+        with suppress(psycopg.OperationalError):  # it is closed
+            self._driver.cancel_safe(timeout=_CANCEL_S)
 
     def finish(self) -> None:
-        sent, self._copying = self._copying, None
-        if sent is not None:
-            copying, table = sent
-            copying.close()
+        copying, statements, written = self._copying, self._statements, self._written
+        if not written:
+            return
+        self._copying, self._statements, self._written = None, [], {}
+        try:
+            if copying is not None:
+                copying.close()
+            if statements:
+                self.execute(";".join(statements))
+        except psycopg.errors.InsufficientPrivilege as error:
+            # A policy rejects one row, with the same code as a missing GRANT. The message may be in any language.
+            if error.diag.source_function == "ExecWithCheckOptions":
+                raise ValueError(str(error)) from error
+            raise
+        for table in written.values():
             self._check_shape(table)
 
     @contextmanager
-    def transaction(self) -> Iterator[None]:
-        with super().transaction():
-            try:
-                yield
-                self.finish()
-            except BaseException as error:
-                sent, self._copying = self._copying, None
-                if sent is not None:  # else there is no way to roll back
-                    sent[0].__exit__(type(error), error, error.__traceback__)
-                raise
+    def transaction(self, settings: str = "") -> Iterator[None]:
+        with super().transaction(), self._finished():
+            if settings:
+                self.execute(settings)
+            if self._once:
+                self.execute(_LIMIT_LOCK_WAITS)
+            yield
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        with super().savepoint(), self._finished():
+            yield
+
+    @contextmanager
+    def _finished(self) -> Iterator[None]:
+        try:
+            yield
+            self.finish()
+        except BaseException as error:
+            copying, self._copying, self._statements, self._written = self._copying, None, [], {}
+            if copying is not None:  # else there is no way to roll back
+                copying.__exit__(type(error), error, error.__traceback__)
+            raise
+
+    def find(self, name: TableName) -> Table | None:
+        found = super().find(name)
+        if found is None:
+            return None
+        traits, types = catalog.describe(self.driver, self.quote(name))
+        columns = found.columns
+        if self._writes:
+            for column, type_ in columns.items():
+                if isinstance(type_.item_type if isinstance(type_, sa.ARRAY) else type_, DOMAIN):
+                    columns[column] = catalog.underlying(types[column]) or type_
+        table = _Table(name, columns, found.shape)
+        table.traits, table.types = traits, types
+        return table
 
     def shape(self, name: TableName) -> object:
-        return self.driver.execute(_SHAPE, (self.quote(name),)).fetchone()[0]
+        return catalog.shape(self.driver, self.quote(name))
 
     def _check_shape(self, table: Table) -> None:
         """See that a table is still as it was found. Raises TableChanged.
@@ -95,7 +161,7 @@ class PostgreSQL(Database):
         number go into a column that takes floats by now, as another number.
         """
         if self.shape(table.name) != table.shape:
-            raise TableChanged(f"the columns of {table.name} were changed meanwhile")
+            raise TableChanged(f"the table {table.name} was altered meanwhile")
 
     def quote(self, name: str | TableName) -> str:
         # PostgreSQL would cut it, and two long names could become one.
@@ -108,11 +174,6 @@ class PostgreSQL(Database):
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         return JSONB() if isinstance(column, sa.JSON) else column
 
-    def widen(self, name: TableName, columns: Any) -> None:
-        super().widen(name, columns)
-        if name in self._copies:
-            self._drop_copy(name)
-
     def check_deferred(self) -> None:
         with self.connection.begin_nested() as check:
             self.execute("SET CONSTRAINTS ALL IMMEDIATE")
@@ -122,22 +183,38 @@ class PostgreSQL(Database):
 
     @contextmanager
     def snapshot(self) -> Iterator[None]:
-        with self.transaction():
-            self.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")
+        with self.transaction(_SNAPSHOT):
             yield
 
     def partition(self, name: TableName) -> Partition:
         return {"protocol": "1", "table": f"{self.driver.info.dbname}.{name.schema or self._schema}.{name.table}"}
 
+    def former_partitions(self, name: TableName) -> list[Partition]:
+        # Older JDBC drivers report no catalog.
+        without_database: Partition = {"protocol": "1", "table": f"{name.schema or self._schema}.{name.table}"}
+        return [without_database, *super().former_partitions(name)]
+
     def readable(self, table: Table, column: str) -> sa.ColumnElement[Any]:
         clause, type_ = self.column(column), table.columns[column]
-        if table.kinds[column] in (Kind.DATE, Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP):
-            first, last = (sa.cast(sa.literal_column(f"'{each}'"), type_) for each in _TIMES)
-            return sa.case((clause > last, last), (clause < first, first), else_=clause)
-        return sa.cast(clause, sa.Text) if is_read_as_text(type_) else clause
+        # The driver fails on times that Python does not have, and drops the bounds of arrays.
+        as_text = table.kinds[column] in _TEMPORAL or isinstance(type_, sa.ARRAY) or is_read_as_text(type_)
+        # Under another name: ORDER BY must mean the column, not its text.
+        return sa.cast(clause, sa.Text).label(f"moldau_{list(table.columns).index(column)}") if as_text else clause
 
-    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
+    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        if is_read_as_text(column):
+            return field(column, values)
+        if isinstance(column, sa.ARRAY):
+            item = _binary(column.item_type, kind_of(column.item_type))
+            loader = Transformer(self._driver).get_loader(psycopg.postgres.types[item or ""].array_oid, Format.TEXT)
+            encoding = self._driver.info.encoding
+            values = [each if each is None or each[0] == "[" else loader.load(each.encode(encoding)) for each in values]
+        elif kind_of(column) in _TEMPORAL:
+            values = parsed_times(kind_of(column), values)
         return field(column, values)
+
+    def is_unique(self, table: Table, column: str) -> bool:
+        return not table.traits.is_view and frozenset([column]) in table.traits.unique
 
     def is_indexed(self, name: TableName, column: str) -> bool:
         # Asked of the planner, which knows the tables behind a view too. It would not take an index of a small table.
@@ -170,11 +247,9 @@ class PostgreSQL(Database):
         numbers = sa.select(late.c.number).select_from(gaps.join(late, sa.true())).order_by(late.c.number).limit(limit)
         return select.where(column.in_(numbers)).limit(limit)
 
-    def writers(self, name: TableName) -> frozenset[str]:
-        # nextval locks its sequence until the end of the transaction, and so does writing with the table.
+    def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
         with self.transaction():
-            found = self.driver.execute(_WRITERS, (self.quote(name),)).fetchall()
-        return frozenset(row[0] for row in found)
+            return catalog.writers(self.driver, self.quote(name), counting)
 
     def time_column(self, table: Table, names: Sequence[str]) -> Column:
         for name in names:
@@ -182,9 +257,30 @@ class PostgreSQL(Database):
                 raise ValueError(f"the column {name} of {table.name} is no timestamp")
         return super().time_column(table, names)
 
-    def now(self, column: TypeEngine[Any], delay_ms: int) -> Any:
-        ago = timedelta(milliseconds=delay_ms)
-        return self.connection.scalar(sa.select(sa.cast(sa.func.clock_timestamp() - ago, column)))
+    def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+        [(now, offset, latest)] = self.driver.execute(
+            f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', extract(timezone FROM now())::int,"
+            " clock_timestamp() AT TIME ZONE 'UTC'"
+        ).fetchall()
+        until: datetime = now - timedelta(milliseconds=delay_ms)
+        precision = getattr(column, "precision", None)
+        if precision is not None and precision < 6:  # later rows are rounded to the same time
+            until -= timedelta(microseconds=10 ** (6 - precision))
+        if getattr(column, "timezone", False):
+            return until.replace(tzinfo=UTC)
+        if not offset:
+            return until
+        # The column may be written in UTC or in the connection's zone. It follows the later of the two clocks if it has
+        # a row that the earlier one cannot have written. Otherwise the earlier one is safe, and holds back no row.
+        earlier, later = sorted((timedelta(0), timedelta(seconds=offset)))
+        margin = timedelta(minutes=1)
+        between = time.between(self.a_time(latest + earlier + margin, column), self.a_time(latest + later, column))
+        rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name)).where(between)
+        return until + (later if self.connection.scalar(sa.select(rows.exists())) else earlier)
+
+    def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> datetime:
+        del table, time
+        return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         latest: sa.ColumnElement[Any] = self.a_time(now, sa.DateTime(timezone=now.tzinfo is not None))
@@ -193,65 +289,154 @@ class PostgreSQL(Database):
     def a_time(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
         return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
+    def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        assert isinstance(table, _Table)
+        type_, base = table.columns[column], table.types[column]
+        values = _converted(type_, table.kinds[column], values)
+        if table.kinds[column] is not Kind.OTHER:
+            require_unchanged(base, values)
+            return values
+        if isinstance(type_, sa.ARRAY):
+            values = [_array(type_.item_type, base, each) if isinstance(each, list) else each for each in values]
+        texts = [None if each is None else input_text(each) for each in values]
+        self._require_same_text(base, [each for each in texts if each is not None])
+        return texts
+
+    def _require_same_text(self, type_: BaseType, texts: list[str]) -> None:
+        """Have the server compare values with what their column would store. Raises ValueError."""
+        if type_.name in ("interval", *_TIME_TYPES):
+            for text in filter(_FINER_THAN_MICROSECONDS.search, texts):
+                raise changed(type_, text)
+        if type_.name == "money" and not type_.is_array:
+            differs, texts = "v::money::numeric <> v::numeric", list(filter(_PLAIN_NUMBER.fullmatch, texts))
+        elif type_.modifier >= 0 and type_.name in ("numeric", "varchar", "interval", *_TIME_TYPES):
+            differs = f"v::{type_.declared} <> v::{type_.unlimited}"
+        else:
+            return
+        if texts:
+            asked = f"SELECT v FROM unnest(%s::text[]) AS v WHERE {differs} LIMIT 1"
+            for (text,) in self.driver.execute(asked, (texts,)):
+                raise changed(type_, text)
+
     def insert(self, table: Table, columns: Sequence[str], rows: Rows) -> None:
-        self._copy(self.quote(table.name), table, columns, rows)
+        if not table.traits.row_by_row and len(rows) >= _COPY_ROWS:
+            self._copy(self.quote(table.name), table, columns, rows)
+            return
+        into = self._into(table, columns)
+        self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))})" for row in rows])
 
     def upsert(self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        copy = self._copied(table, columns, rows)
-        names, unique = self._names(columns), ", ".join(self._names(keys))
-        changed = ", ".join(f"{name} = excluded.{name}" for name in names if name not in self._names(keys))
-        select = f"SELECT {', '.join(names)} FROM {copy}"
-        if _may_be_equal(table, columns, keys, rows):
-            # One statement changes a row once. The last one counts; they lie as they came.
-            select = f"SELECT DISTINCT ON ({unique}) {', '.join(names)} FROM {copy} ORDER BY {unique}, ctid DESC"
-        self.execute(
-            f"INSERT INTO {self.quote(table.name)} ({', '.join(names)}) OVERRIDING SYSTEM VALUE"  # as COPY does
-            f" {select} ON CONFLICT ({unique}) DO {f'UPDATE SET {changed}' if changed else 'NOTHING'}"
-        )
+        traits, absent = table.traits, table.columns.keys() - set(columns)
+        # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
+        is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
+        update_first = traits.is_view or is_partial
+        in_bulk = traits.can_stage and not traits.row_by_row and traits.comparable >= set(keys)
+        is_independent = traits.is_independent(keys)
+        if len(rows) < _STAGE_ROWS or not in_bulk or (update_first and not is_independent):
+            self._upsert_each(table, columns, keys, rows, update_first)
+            return
+        places = [columns.index(key) for key in keys]
+        identities = table.identities(keys, zip(*(map(itemgetter(place), rows) for place in places), strict=True))
+        if len(set(identities)) == len(rows):
+            self._upsert_staged(table, columns, keys, rows, update_first)
+        elif is_independent and not update_first and _can_be_replaced(table, columns, rows):
+            self._upsert_staged(table, columns, keys, rows, False, last_only=True)
+        else:
+            for part in map(rows.__getitem__, without_repeats(identities)):
+                write = self._upsert_each if len(part) < _STAGE_ROWS else self._upsert_staged
+                write(table, columns, keys, part, update_first)
+
+    def _upsert_each(
+        self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows, update_first: bool
+    ) -> None:
+        name, into, conflict = self.quote(table.name), self._into(table, columns), self._conflict(table, columns, keys)
+        if not update_first:
+            self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))}) {conflict}" for row in rows])
+            return
+        names = self._names(columns)
+        statements: list[str] = []
+        for row in rows:
+            values = list(map(literal, row))
+            pairs = {column: f"{each} = {value}" for column, each, value in zip(columns, names, values, strict=True)}
+            same = " AND ".join(pairs.pop(key) for key in keys)
+            if pairs:
+                statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
+            is_new = f"NOT EXISTS (SELECT FROM {name} WHERE {same})"
+            statements.append(f"{into} SELECT {', '.join(values)} WHERE {is_new} {conflict}")
+        self._queue(table, statements)
+
+    def _upsert_staged(
+        self,
+        table: Table,
+        columns: Sequence[str],
+        keys: Sequence[str],
+        rows: Rows,
+        update_first: bool,
+        last_only: bool = False,
+    ) -> None:
+        name, unique = self.quote(table.name), ", ".join(self._names(keys))
+        select, statements = f"SELECT * FROM {_STAGING} AS staged", []
+        if last_only:  # the rows lie as they came
+            select = f"SELECT DISTINCT ON ({unique}) * FROM {_STAGING} ORDER BY {unique}, ctid DESC"
+        if update_first:
+            same, others = self._same(keys), self._names([column for column in columns if column not in keys])
+            if others:
+                assigned = ", ".join(f"{each} = staged.{each}" for each in others)
+                statements.append(f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {same}")
+            select += f" WHERE NOT EXISTS (SELECT FROM {name} AS target WHERE {same})"
+        statements.append(f"{self._into(table, columns)} {select} {self._conflict(table, columns, keys)}")
+        self._stage(table, columns, rows, statements)
 
     def delete(self, table: Table, keys: Sequence[str], rows: Rows) -> None:
-        copy = self._copied(table, keys, rows)
-        same = " AND ".join(f"target.{name} = gone.{name}" for name in self._names(keys))
-        self.execute(f"DELETE FROM {self.quote(table.name)} AS target USING {copy} AS gone WHERE {same}")
+        name, traits = self.quote(table.name), table.traits
+        if len(rows) >= _STAGE_ROWS and traits.can_stage and not traits.row_by_row and not traits.is_ordered:
+            delete = f"DELETE FROM {name} AS target USING {_STAGING} AS staged WHERE {self._same(keys)}"
+            self._stage(table, keys, rows, [delete])
+            return
+        names = self._names(keys)
+        conditions = ([f"{each} = {literal(value)}" for each, value in zip(names, row, strict=True)] for row in rows)
+        self._queue(table, [f"DELETE FROM {name} WHERE {' AND '.join(same)}" for same in conditions])
 
     def _names(self, columns: Sequence[str]) -> list[str]:
         return [self.quote(column) for column in columns]
 
-    def _copied(self, table: Table, columns: Sequence[str], rows: Rows) -> str:
-        """A temporary table of the same columns, with these rows."""
-        if table.name in self._copies and self._copies[table.name][1] != table.shape:
-            self._drop_copy(table.name)
-        copy, _ = self._copies.pop(table.name, ("", None))
-        if not copy:
-            self._copies_made += 1
-            copy = f"moldau_{self._copies_made}"
-        self._copies[table.name] = copy, table.shape
-        if len(self._copies) > _COPIES_MAX:
-            self._drop_copy(next(iter(self._copies)))
-        # Without its constraints: rows may have a part of the columns.
-        self.execute(
-            f"CREATE TEMPORARY TABLE IF NOT EXISTS {copy} ON COMMIT DELETE ROWS"
-            f" AS SELECT * FROM {self.quote(table.name)} WITH NO DATA"
-        )
-        self.execute(f"TRUNCATE pg_temp.{copy}")
-        self._copy(f"pg_temp.{copy}", table, columns, rows)
-        return f"pg_temp.{copy}"
+    def _same(self, keys: Sequence[str]) -> str:
+        return " AND ".join(f"target.{name} = staged.{name}" for name in self._names(keys))
 
-    def _drop_copy(self, name: TableName) -> None:
-        self.execute(f"DROP TABLE IF EXISTS pg_temp.{self._copies.pop(name)[0]}")
+    def _into(self, table: Table, columns: Sequence[str]) -> str:
+        names = ", ".join(self._names(columns))
+        return f"INSERT INTO {self.quote(table.name)} ({names}) OVERRIDING SYSTEM VALUE"  # as COPY does
+
+    def _conflict(self, table: Table, columns: Sequence[str], keys: Sequence[str]) -> str:
+        if table.traits.is_view:
+            return ""
+        others = self._names([column for column in columns if column not in keys])
+        action = "UPDATE SET " + ", ".join(f"{name} = excluded.{name}" for name in others) if others else "NOTHING"
+        return f"ON CONFLICT ({', '.join(self._names(keys))}) DO {action}"
+
+    def _queue(self, table: Table, statements: Sequence[str]) -> None:
+        if self._copying is not None:
+            self.finish()
+        self._statements += statements
+        self._written[table.name] = table
+
+    def _stage(self, table: Table, columns: Sequence[str], rows: Rows, statements: Sequence[str]) -> None:
+        """Run statements on a temporary table with these rows."""
+        names = ", ".join(self._names(columns))
+        self.execute(f"CREATE TEMPORARY TABLE {_STAGING} AS SELECT {names} FROM {self.quote(table.name)} WITH NO DATA")
+        self._copy(_STAGING, table, columns, rows)
+        self._queue(table, [*statements, f"DROP TABLE {_STAGING}"])
 
     def _copy(self, target: str, table: Table, columns: Sequence[str], rows: Rows) -> None:
         statement = f"COPY {target} ({', '.join(self._names(columns))}) FROM STDIN"
         types = [_binary(table.columns[column], table.kinds[column]) for column in columns]
-        is_binary = None not in types  # else as text, which the database reads for every type
+        times = [index for index, column in enumerate(columns) if table.kinds[column] in _TEMPORAL]
+        # Else as text, which the database reads for every type, and for times such as infinity.
+        is_binary = None not in types and not any(str in map(type, map(itemgetter(each), rows)) for each in times)
         if is_binary:
             for index, column in enumerate(columns):
                 if isinstance(table.columns[column], JSONB):
                     rows = [(*row[:index], _jsonb(row[index]), *row[index + 1 :]) for row in rows]
-        else:
-            for index in range(len(columns)):
-                if any(type(row[index]) is list and _is_mixed(row[index]) for row in rows):
-                    rows = [(*row[:index], _texts(row[index]), *row[index + 1 :]) for row in rows]
         with ExitStack() as copying:
             cursor = copying.enter_context(self.driver.cursor())
             copy = copying.enter_context(cursor.copy(f"{statement} (FORMAT BINARY)" if is_binary else statement))
@@ -260,33 +445,47 @@ class PostgreSQL(Database):
             write: Callable[[Any], None] = copy.write_row
             for row in rows:
                 write(row)
-            self._copying = copying.pop_all(), table
+            self._copying, self._written = copying.pop_all(), {table.name: table}
 
 
-def _may_be_equal(table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> bool:
-    """Whether the database may find two keys equal that came in other ways: 7 and "7", a UUID in capitals."""
-    if any(table.kinds[key] not in (Kind.INTEGER, Kind.TEXT) for key in keys):
-        return True
-    places = itemgetter(*map(columns.index, keys))
-    return len(set(map(places, rows))) < len(rows)
+def _can_be_replaced(table: Table, columns: Sequence[str], rows: Rows) -> bool:
+    """Whether the table would take each row that the temporary table takes, so that only a key's last one matters."""
+    not_null = (index for index, column in enumerate(columns) if column in table.traits.not_null)
+    return not table.traits.has_checks and not any(None in map(itemgetter(index), rows) for index in not_null)
+
+
+def _converted(type_: TypeEngine[Any], kind: Kind, values: Sequence[Any]) -> Sequence[Any]:
+    values = convert(kind, values)
+    if kind is Kind.INTEGER:
+        bound = 2 ** (63 if isinstance(type_, sa.BigInteger) else 15 if isinstance(type_, sa.SmallInteger) else 31)
+        numbers = list(filter(None, values))
+        if numbers and not -bound <= min(numbers) <= max(numbers) < bound:
+            raise ValueError(f"the number is out of range for {type_}")
+    if kind is Kind.TIME:
+        has_zone = getattr(type_, "timezone", False)
+        for each in values:
+            if not has_zone and isinstance(each, time) and each.utcoffset():
+                raise ValueError(f"a time column would drop the zone of {each}: use timetz")
+        if has_zone:  # else it would get the connection's zone
+            return [each.replace(tzinfo=UTC) if isinstance(each, time) and not each.tzinfo else each for each in values]
+    return values
+
+
+def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any]:
+    """The items of an array, converted and checked like the values of a column."""
+    kind = kind_of(item)
+    if any(isinstance(each, list) for each in values):
+        return [_array(item, base, each) if isinstance(each, list) else each for each in values]
+    if kind in (Kind.JSON, Kind.OTHER):
+        return values
+    converted = list(_converted(item, kind, values))
+    require_unchanged(base, converted)
+    return converted
 
 
 def _jsonb(text: str | None) -> bytes | None:
     """Its binary format: a version, and the text."""
     return None if text is None else b"\x01" + text.encode()
-
-
-def _is_mixed(array: list[Any]) -> bool:
-    """Whether the driver does not take an array: one with objects, or with 1 beside 2.5."""
-    found = set(map(type, array)) - {type(None)}
-    return len(found) > 1 or bool(found & {dict, list})
-
-
-def _texts(value: Any) -> Any:
-    """The texts of an array's items, which the database reads for every type."""
-    if isinstance(value, list):
-        return [_texts(item) for item in value]
-    return None if value is None else text_of(value)
 
 
 def _binary(column: TypeEngine[Any], kind: Kind) -> str | None:

@@ -1,9 +1,6 @@
-"""The SQL sink: records become rows. Their offsets are in the same database and change in the same transaction.
+"""The SQL sink: records become rows. Their offsets change in the same transaction (stored_offsets.py).
 
-    moldau_connect_offsets   connector | topic | partition | next_offset
-
-Whoever writes must find the offset that it left there. So a worker that lost a partition without knowing cannot write
-what its successor writes too.
+A batch gives the same tables as its records applied one by one, and the same records are rejected.
 """
 
 from __future__ import annotations
@@ -12,50 +9,31 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import groupby
 from operator import attrgetter
-from typing import Any, NamedTuple
-from uuid import UUID
+from typing import Any
 
 import sqlalchemy as sa
 
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord, TopicPartition
 from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.sql import batching, debezium
 from moldau.connect.sql.address import parse_address
+from moldau.connect.sql.batching import Change
 from moldau.connect.sql.connecting import connect
-from moldau.connect.sql.database import OFFSETS_TABLE, Database, Table, TableName
-from moldau.connect.sql.values import Kind, column_type, convert, text_of
+from moldau.connect.sql.database import Database, Table, TableName
+from moldau.connect.sql.stored_offsets import StoredOffsets
+from moldau.connect.sql.values import column_type
+from moldau.connect.tasks import TaskFailed
 
 _KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 _TOPIC = "${topic}"
 _PLACE, _OFFSET = attrgetter("topic", "partition"), attrgetter("offset")
 
-_OFFSETS = sa.Table(
-    OFFSETS_TABLE,
-    sa.MetaData(),
-    sa.Column("connector", sa.String(250), primary_key=True),
-    sa.Column("topic", sa.String(250), primary_key=True),
-    sa.Column("partition", sa.Integer, primary_key=True, autoincrement=False),
-    sa.Column("next_offset", sa.BigInteger, nullable=False),
-)
+_Rows = Sequence[tuple[Any, ...]]
 
 
-_MOVE = (  # made once: SQLAlchemy takes longer to make it than to run it
-    _OFFSETS.update()
-    .where(
-        _OFFSETS.c.connector == sa.bindparam("name"),
-        _OFFSETS.c.topic == sa.bindparam("of_topic"),
-        _OFFSETS.c.partition == sa.bindparam("of_partition"),
-        _OFFSETS.c.next_offset == sa.bindparam("known"),
-    )
-    .values(next_offset=sa.bindparam("after"))
-)
-
-
-class Row(NamedTuple):
-    """What a record asks for: its fields written, or with None its key deleted."""
-
-    fields: Mapping[str, Any] | None
-    key: Mapping[str, Any]
+class UnusableTable(TaskFailed):
+    """No record can be written to a table. It is not the records' fault, so errors.tolerance does not apply."""
 
 
 class SqlSink(SinkConnector):
@@ -82,7 +60,10 @@ class SqlSink(SinkConnector):
     deletes = Setting("delete.enabled", bool, False, doc="Whether a record without value deletes the row of its key.")
     auto_create = Setting("auto.create", bool, False, doc="Whether to make a table that is missing.")
     auto_evolve = Setting("auto.evolve", bool, False, doc="Whether to add columns for fields without one.")
+    exact_numbers = True
+    stores_offsets = True
     _database: Database | None = None
+    _has_altered = False  # whether a table was created or widened since `_tables` was last cleared
     _unfinished: ExitStack | None = None  # the transaction whose rows are sent, and which is not committed yet
 
     def check(self) -> None:
@@ -103,12 +84,14 @@ class SqlSink(SinkConnector):
             raise BadSettings(problems)
 
     def start(self) -> None:
-        self._database = connect(parse_address(self.url, self.user, self.password), writes=True)
+        self._database = connect(parse_address(self.url, self.user, self.password), writes=True, once=self.once)
         self.takes_rows = self.pk_mode == "none" and not self.whitelist  # the values are the rows
-        self._offsets: dict[TopicPartition, int] = {}
         self._tables: dict[TableName, Table] = {}
-        with self._database.transaction():
-            _OFFSETS.create(self._database.connection, checkfirst=True)
+        self._offsets = StoredOffsets(self._database, self.name)
+
+    def interrupt(self) -> None:
+        if self._database is not None:
+            self._database.interrupt()
 
     def stop(self) -> None:
         if self._unfinished is not None:
@@ -118,30 +101,14 @@ class SqlSink(SinkConnector):
             self._database.close()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        mine = sa.select(_OFFSETS.c.topic, _OFFSETS.c.partition, _OFFSETS.c.next_offset)
-        with self._db.transaction():
-            found = self._db.connection.execute(mine.where(_OFFSETS.c.connector == self.name)).all()
-        wanted = set(partitions)
-        offsets = {place: row[2] for row in found if (place := TopicPartition(row[0], row[1])) in wanted}
-        self._offsets.update(offsets)
-        return offsets
+        return self._offsets.open(partitions, self.topic_ids)
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        mine = _OFFSETS.delete().where(_OFFSETS.c.connector == self.name)
-        with self._db.transaction():
-            if offsets is None:
-                self._db.connection.execute(mine)
-                return
-            for place, offset in offsets.items():
-                of_place = mine.where(_OFFSETS.c.topic == place.topic, _OFFSETS.c.partition == place.partition)
-                self._db.connection.execute(of_place)
-                if offset is not None:
-                    row = {"connector": self.name, "topic": place.topic, "partition": place.partition}
-                    self._db.connection.execute(_OFFSETS.insert().values(**row, next_offset=offset))
+        self._offsets.change(offsets)
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         for place in partitions:
-            self._offsets.pop(place, None)
+            self._offsets.known.pop(place, None)
 
     def put(self, records: Sequence[SinkRecord]) -> None:
         self.begin_put(records)()
@@ -152,7 +119,7 @@ class SqlSink(SinkConnector):
         after = _after(records)
         with self._explained(records), ExitStack() as transaction:
             transaction.enter_context(self._db.transaction())
-            self._move(after)
+            self._offsets.move(after)
             self._write(records)
             self._unfinished = transaction.pop_all()
 
@@ -164,7 +131,7 @@ class SqlSink(SinkConnector):
                         unfinished.close()
                     except sa.exc.DBAPIError as error:  # SQLAlchemy commits, so the driver's error comes inside its own
                         raise error.orig or error from None
-                self._offsets.update(after)
+                self._offsets.known.update(after)
 
         if not self._db.works_alone:
             finish()
@@ -190,20 +157,6 @@ class SqlSink(SinkConnector):
         assert self._database is not None, "start comes first"
         return self._database
 
-    def _move(self, after: Offsets) -> None:
-        """Put the new offsets where the old ones are; fail where another worker moved them."""
-        for place, offset in after.items():
-            known = self._offsets.get(place)
-            if known is None:
-                row = {"connector": self.name, "topic": place.topic, "partition": place.partition}
-                self._db.connection.execute(_OFFSETS.insert().values(**row, next_offset=offset))
-                continue
-            values = {"name": self.name, "of_topic": place.topic, "of_partition": place.partition}
-            if self._db.connection.execute(_MOVE, {**values, "known": known, "after": offset}).rowcount != 1:
-                raise RuntimeError(
-                    f"another worker writes {place.topic}-{place.partition} for the connector {self.name}"
-                )
-
     def _refused(self, records: Sequence[SinkRecord]) -> dict[int, str]:
         """Why single records do not go in, each tried after those before it. Nothing of it stays."""
         # Most do: halves that go in as a whole need not be looked at further.
@@ -221,21 +174,25 @@ class SqlSink(SinkConnector):
         """
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
-        some_went_in = False
-        with self._db.connection.begin() as trial:
+        some_went_in = has_altered = self._has_altered = False
+        with self._db.transaction(), self._db.connection.begin_nested() as trial:
             while left:
                 part = left.pop()
                 try:
-                    with self._db.connection.begin_nested():
+                    with self._db.savepoint():
                         self._write(records[part.start : part.stop])
                         self._db.finish()
                         if at_commit:
                             self._db.check_deferred()
                     some_went_in = True
                 except self._db.refusals as error:
-                    self._tables.clear()
+                    if self._has_altered:  # that is rolled back; looking a table up costs more than the attempt
+                        self._tables.clear()
+                        self._has_altered, has_altered = False, True
                     if len(part) == 1:
                         reasons[part.start] = str(error).partition("\n")[0]
+                        if not self.skips_bad_records and not at_commit:
+                            break
                     else:
                         middle = len(part) // 2
                         left += [part[middle:], part[:middle]]
@@ -243,15 +200,15 @@ class SqlSink(SinkConnector):
                     # The row that a refused one refers to may have come after it.
                     left, reasons, some_went_in = _single(reversed(reasons)), {}, False
             trial.rollback()
-        self._tables.clear()
+        if has_altered or self._has_altered:
+            self._tables.clear()
         return reasons
 
     def _write(self, records: Sequence[SinkRecord]) -> None:
         if isinstance(records, RowRecords):
             self._write_rows(records)
             return
-        by_topic = attrgetter("topic")
-        for topic, of_topic in groupby(sorted(records, key=by_topic), by_topic):
+        for topic, of_topic in groupby(records, attrgetter("topic")):
             self._write_table(self._table_name(topic), list(of_topic))
 
     def _table_name(self, topic: str) -> TableName:
@@ -264,45 +221,56 @@ class SqlSink(SinkConnector):
         table = self._tables.get(name)
         if table is None or None in map(table.column, fields):
             table = self._fitted(name, [dict(zip(fields, row, strict=True)) for row in rows], (), ())
-        self._insert_rows(table, fields, rows)
+        self._write_alike(table, fields, rows)
 
     def _write_table(self, name: TableName, records: Sequence[SinkRecord]) -> None:
-        if self.pk_mode == "none" and not self.whitelist:  # the values are the rows
-            values = [record.value for record in records]
-            if set(map(type, values)) == {dict}:
-                self._insert(self._fitted(name, values, (), records), values)
-                return
-        rows = [self._row(record) for record in records]
-        if len({tuple(row.key) for row in rows}) > 1:
+        changes = list(map(self._change, records))
+        if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) > 1:
             raise BadSettings({"pk.fields": f"the keys of records for {name} have different fields: name some"})
-        written = [row.key if row.fields is None else row.fields for row in rows]
-        table = self._fitted(name, written, list(rows[0].key), records)
-        if self.insert_mode == "insert":
-            for deleted, run in groupby(rows, lambda row: row.fields is None):
-                if deleted:
-                    self._delete(table, [row.key for row in run])
-                else:
-                    self._insert(table, [row.fields for row in run if row.fields is not None])
-            return
-        # The last state of each key, so that one statement changes a row once.
-        identities = _identities(table, [row.key for row in rows])
-        deleted_keys: dict[tuple[Any, ...], Mapping[str, Any]] = {}
-        latest: dict[tuple[Any, ...], dict[str, Any]] = {}
-        for identity, row in zip(identities, rows, strict=True):
-            if row.fields is None:
-                deleted_keys[identity] = row.key
-                latest.pop(identity, None)
+        keys = tuple(changes[0].key)
+        written = [change.key if change.fields is None else change.fields for change in changes]
+        table = self._fitted(name, written, keys, records)
+        changes = self._with_named_types(table, changes, records)
+        is_keyed = self.insert_mode == "upsert" or self.deletes
+        key_columns = [table.column(key) or key for key in keys] if is_keyed else []
+        groups = batching.runs(changes)
+        if len(groups) > 1 and table.traits.is_independent(key_columns):
+            identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
+            groups = batching.by_key(changes, identities)
+        for group in groups:
+            if group[0].fields is None:
+                self._db.delete(table, *self._keys(table, keys, group))
             else:
-                latest.setdefault(identity, {}).update(row.fields)
-        self._delete(table, list(deleted_keys.values()))
-        self._insert(table, list(latest.values()), list(rows[0].key))
+                rows = [tuple(change.fields.values()) for change in group if change.fields is not None]
+                self._write_alike(table, tuple(group[0].fields), rows, key_columns)
 
-    def _row(self, record: SinkRecord) -> Row:
+    def _keys(self, table: Table, keys: Sequence[str], changes: Sequence[Change]) -> tuple[list[str], _Rows]:
+        return self._columns(table, keys, [tuple(map(change.key.__getitem__, keys)) for change in changes])
+
+    def _with_named_types(self, table: Table, changes: list[Change], records: Sequence[SinkRecord]) -> list[Change]:
+        """The changes with the values of Debezium's types in the form that their columns read."""
+        known: dict[tuple[int, int], dict[str, Schema]] = {}
+        for index, record in enumerate(records):
+            if record.value_schema is None and record.key_schema is None:
+                continue
+            schemas = (id(record.value_schema), id(record.key_schema))
+            if schemas not in known:
+                found = {} if record.value_schema is None else dict(record.value_schema.fields)
+                if self.pk_mode == "record_key" and record.key_schema is not None:
+                    of_key = record.key_schema
+                    found |= {field: of_key.fields.get(field, of_key) for field in changes[index].key}
+                known[schemas] = {field: each for field, each in found.items() if debezium.is_named(each)}
+            if named := known[schemas]:
+                fields, key = changes[index]
+                changes[index] = Change(fields and _for_columns(table, named, fields), _for_columns(table, named, key))
+        return changes
+
+    def _change(self, record: SinkRecord) -> Change:
         key = self._key(record)
         if record.value is None:
             if not self.deletes:
                 raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
-            return Row(None, key)
+            return Change(None, key)
         if not isinstance(record.value, dict):
             raise ValueError("its value has no fields; is value.converter the one that wrote it?")
         fields = record.value
@@ -310,7 +278,7 @@ class SqlSink(SinkConnector):
             fields = {name: value for name, value in fields.items() if name in self.whitelist}
         if self.pk_mode in ("kafka", "record_key"):
             fields = {**fields, **key}
-        return Row(fields, key)
+        return Change(fields, key)
 
     def _key(self, record: SinkRecord) -> Mapping[str, Any]:
         if self.pk_mode == "none":
@@ -340,22 +308,24 @@ class SqlSink(SinkConnector):
         self, name: TableName, rows: Sequence[Mapping[str, Any]], keys: Sequence[str], records: Sequence[SinkRecord]
     ) -> Table:
         """The table, with a column for each field."""
-        table = self._tables.get(name) or self._db.find(name)
+        table = self._tables.get(name) or self._find(name)
         fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, rows)) for field in shape)
         missing = [field for field in fields if table is None or table.column(field) is None]
         if table is None or missing:
             types = dict(_types(missing, rows, records))
             if table is None:
                 if not self.auto_create:
-                    raise ValueError(f"there is no table {name}: make it, or set auto.create=true")
+                    raise UnusableTable(f"there is no table {name}: create it, or set auto.create=true")
                 if not types:
                     raise ValueError(f"it has only nulls, which do not say what columns the table {name} needs")
+                self._has_altered = True
                 self._db.create(name, types, keys)
             elif types:
                 if not self.auto_evolve:
                     raise ValueError(
                         f"the table {name} has no column {next(iter(types))}: add it, or set auto.evolve=true"
                     )
+                self._has_altered = True
                 self._db.widen(name, types)
             if table is None or types:
                 table = self._db.find(name)
@@ -363,29 +333,50 @@ class SqlSink(SinkConnector):
         self._tables[name] = table
         return table
 
-    def _insert(self, table: Table, rows: Sequence[Mapping[str, Any]], keys: Sequence[str] = ()) -> None:
-        # A field that a record does not have is left alone: it is not the same as one that is null.
-        shapes: dict[tuple[str, ...], list[tuple[Any, ...]]] = {}
-        for row in rows:
-            shapes.setdefault(tuple(row), []).append(tuple(row.values()))
-        for shape, alike in shapes.items():
-            self._insert_rows(table, shape, alike, keys)
+    def _find(self, name: TableName) -> Table | None:
+        try:
+            self._db.quote(name)
+        except ValueError as error:
+            raise UnusableTable(f"{error}: set table.name.format") from None
+        table = self._db.find(name)
+        if table is not None:
+            self._tables[name] = table
+        return table
 
-    def _insert_rows(
-        self, table: Table, fields: Sequence[str], rows: Sequence[tuple[Any, ...]], keys: Sequence[str] = ()
-    ) -> None:
-        columns, values = _columns(table, fields, rows)
+    def _write_alike(self, table: Table, fields: Sequence[str], rows: _Rows, keys: Sequence[str] = ()) -> None:
+        columns, values = self._columns(table, fields, rows)
         if not columns:
             self._db.insert_defaults(table, len(rows))
-        elif keys:
-            self._db.upsert(table, columns, [table.column(key) or key for key in keys], values)
+        elif self.insert_mode == "upsert":
+            self._db.upsert(table, columns, keys, values)
         else:
             self._db.insert(table, columns, values)
 
-    def _delete(self, table: Table, keys: Sequence[Mapping[str, Any]]) -> None:
-        if keys:
-            columns, values = _columns(table, tuple(keys[0]), [tuple(key.values()) for key in keys])
-            self._db.delete(table, columns, values)
+    def _columns(self, table: Table, fields: Sequence[str], rows: _Rows) -> tuple[list[str], _Rows]:
+        """The columns for these fields, and the rows with values that fit them."""
+        columns: dict[str, Sequence[Any]] = {}
+        as_it_is = True
+        for field, values in zip(fields, zip(*rows, strict=True), strict=True):
+            column = table.column(field)
+            if column is None:
+                as_it_is = False
+                continue  # null in all records so far: nothing says which type it has
+            if column in columns:
+                raise ValueError(f"two of its fields belong into the column {column}")
+            try:
+                columns[column] = self._db.fitted(table, column, values)
+            except ValueError as error:
+                raise ValueError(f"{field}: {error}") from None
+            as_it_is = as_it_is and columns[column] is values
+        return list(columns), rows if as_it_is else list(zip(*columns.values(), strict=True))
+
+
+def _for_columns(table: Table, named: Mapping[str, Schema], fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    found = dict(fields)
+    for field, schema in named.items():
+        if field in found and (column := table.column(field)) is not None:
+            found[field] = debezium.for_column(schema, found[field], table.columns[column])
+    return found
 
 
 def _after(records: Sequence[SinkRecord]) -> Offsets:
@@ -398,42 +389,6 @@ def _after(records: Sequence[SinkRecord]) -> Offsets:
 
 def _single(indexes: Iterable[int]) -> list[range]:
     return [range(index, index + 1) for index in indexes]
-
-
-def _identities(table: Table, keys: Sequence[Mapping[str, Any]]) -> list[tuple[Any, ...]]:
-    """The keys such that those of one row are equal, also if one has the number 7 and another one the text."""
-    columns, rows = _columns(table, tuple(keys[0]), [tuple(key.values()) for key in keys])
-    if all(table.kinds[column] is not Kind.OTHER for column in columns):
-        return list(map(tuple, rows))
-    are_uuids = [isinstance(table.columns[column], sa.Uuid) for column in columns]
-    return [
-        tuple(
-            UUID(value) if is_uuid else text_of(value) if isinstance(value, list) else value
-            for is_uuid, value in zip(are_uuids, row, strict=True)
-        )
-        for row in rows
-    ]
-
-
-def _columns(
-    table: Table, fields: Sequence[str], rows: Sequence[tuple[Any, ...]]
-) -> tuple[list[str], Sequence[tuple[Any, ...]]]:
-    """The columns for these fields, and the rows with values that fit them."""
-    columns: dict[str, Sequence[Any]] = {}
-    as_it_is = True
-    for field, values in zip(fields, zip(*rows, strict=True), strict=True):
-        column = table.column(field)
-        if column is None:
-            as_it_is = False
-            continue  # null in all records so far: nothing says which type it has
-        if column in columns:
-            raise ValueError(f"two of its fields belong into the column {column}")
-        try:
-            columns[column] = convert(table.kinds[column], values)
-        except ValueError as error:
-            raise ValueError(f"{field}: {error}") from None
-        as_it_is = as_it_is and columns[column] is values
-    return list(columns), rows if as_it_is else list(zip(*columns.values(), strict=True))
 
 
 def _types(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Iterator
 
@@ -10,9 +11,12 @@ from moldau.connect.records import TOPIC_NAME, Positions, SourceBatch
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.connecting import connect
-from moldau.connect.sql.database import Database, TableName
+from moldau.connect.sql.database import Database, Table, TableName
 from moldau.connect.sql.polling import Asked, TablePoller, poller
 
+logger = logging.getLogger("moldau.connect")
+
+_MICROSECONDS = "micros_iso_datetime_string"
 _WAITING_MS = 50  # until the next look for other transactions
 _LEAST_MS = 10
 
@@ -52,6 +56,13 @@ class SqlSource(SourceConnector):
     )
     gaps = Setting("incrementing.gaps.max", int, 2000, least=1, doc="Skipped numbers that are waited for, at most.")
     key = Setting("key.columns", list[str], [], doc="The columns for the record's key; by default, it has none.")
+    granularity = Setting(
+        "timestamp.granularity",
+        str,
+        "connect_logical",
+        allowed=("connect_logical", _MICROSECONDS),
+        doc="Whether times and timestamps are milliseconds, or ISO 8601 text with microseconds.",
+    )
     _database: Database | None = None
 
     def check(self) -> None:
@@ -72,12 +83,18 @@ class SqlSource(SourceConnector):
             raise BadSettings(problems)
 
     def start(self, positions: Positions) -> None:
-        self._database = connect(parse_address(self.url, self.user, self.password), writes=False)
+        self._database = connect(parse_address(self.url, self.user, self.password), writes=False, once=self.once)
         self._positions = positions
         self._pollers: dict[TableName, TablePoller] = {}
         self._names: dict[str, TableName] = {}  # of the tables that somebody named
+        self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
+        self._warned: set[tuple[TableName, str]] = set()
         self._batches = self._rounds()
         self._due_s = time.monotonic()
+
+    def interrupt(self) -> None:
+        if self._database is not None:
+            self._database.interrupt()
 
     def stop(self) -> None:
         if self._database is not None:
@@ -97,7 +114,9 @@ class SqlSource(SourceConnector):
             is_waiting = any(each.is_waiting for each in self._pollers.values())
             pause_ms = min(self.interval_ms, _WAITING_MS) if is_waiting else self.interval_ms
             self._due_s = time.monotonic() + max(pause_ms, _LEAST_MS if wait_s else 0) / 1000
-            if time.monotonic() >= until_s:
+            if time.monotonic() >= until_s or (self.once and not is_waiting):
+                if self.once and is_waiting:
+                    logger.warning("%s: some rows wait for open transactions; the next run reads them", self.name)
                 return None
 
     def _rounds(self) -> Iterator[SourceBatch | None]:
@@ -105,11 +124,12 @@ class SqlSource(SourceConnector):
         quiet: dict[TablePoller, float] = {}  # those that had nothing, and until when they are not asked for more
         while True:
             found = False
-            for each in self._current():
+            for name, each in self._current().items():
                 if time.monotonic() < quiet.get(each, 0.0) and not self.once:
                     continue  # else each batch of one table would cost a question to all others
                 while (batch := each.read()) is not None:
                     found = True
+                    self._report_truncated(name, each)
                     yield batch
                     if not each.stays:
                         break
@@ -119,8 +139,20 @@ class SqlSource(SourceConnector):
                 quiet.clear()
                 yield None
 
-    def _current(self) -> list[TablePoller]:
-        """The tables that there are now."""
+    def _report_truncated(self, name: TableName, poller: TablePoller) -> None:
+        for column, count in poller.truncated.items():
+            self.counts["truncated_times"] += count
+            if (name, column) not in self._warned:
+                self._warned.add((name, column))
+                logger.warning(
+                    "%s: %s.%s has microseconds, and Kafka Connect's times keep only milliseconds; "
+                    "set timestamp.granularity=%s to keep them",
+                    *(self.name, name, column, _MICROSECONDS),
+                )
+        poller.truncated.clear()
+
+    def _current(self) -> dict[TableName, TablePoller]:
+        """The tables that there are now, and that can be read. Raises ValueError if none can."""
         assert self._database is not None
         with self._database.transaction():
             for text in self.tables:
@@ -129,8 +161,10 @@ class SqlSource(SourceConnector):
             names = list(self._names.values()) if self.tables else self._database.tables()
             for name in names:
                 if name not in self._pollers:
-                    self._pollers[name] = self._poller(name)
-        return [self._pollers[name] for name in names]
+                    self._add(name)
+        if names and not any(name in self._pollers for name in names):
+            raise self._unusable[names[0]][1]
+        return {name: self._pollers[name] for name in names if name in self._pollers}
 
     def _named(self, text: str) -> TableName:
         """A name with a dot is a schema's table, unless a table is called so."""
@@ -141,15 +175,30 @@ class SqlSource(SourceConnector):
             return plain
         return TableName(schema, table)
 
-    def _poller(self, name: TableName) -> TablePoller:
+    def _add(self, name: TableName) -> None:
+        """A table that does not fit the settings is skipped until it is altered, so that the others are read."""
         assert self._database is not None
+        if name in self._unusable and self._unusable[name][0] == self._database.shape(name):
+            return
         table = self._database.find(name)
         if table is None:
             raise ValueError(f"there is no table {name} in the database; table.whitelist names it")
-        topic = self.prefix + name.table
+        try:
+            self._pollers[name] = self._poller(table)
+        except ValueError as error:
+            if name not in self._unusable:
+                self.counts["skipped_tables"] += 1
+                logger.warning("%s does not read the table %s: %s", self.name, name, error)
+            self._unusable[name] = table.shape, error
+
+    def _poller(self, table: Table) -> TablePoller:
+        assert self._database is not None
+        topic = self.prefix + table.name.table
         if not TOPIC_NAME.fullmatch(topic):
             raise ValueError(f"no topic can be called {topic!r}: read the table by a view with another name")
         asked = Asked(
             self.mode, self.counting, self.timestamps, self.key, self.rows, self.delay_ms, self.gap_ms, self.gaps
-        )
-        return poller(self._database, table, topic, asked, self._positions.get(self._database.partition(name)))
+        )._replace(once=self.once, microseconds=self.granularity == _MICROSECONDS)
+        partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]
+        stored = next(filter(None, map(self._positions.get, partitions)), None)
+        return poller(self._database, table, topic, asked, stored)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
-from decimal import Decimal
+from decimal import Context, Decimal
+from operator import ne
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +17,7 @@ from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import SQLiteAddress
-from moldau.connect.sql.database import Column, Database, Rows, Table, TableName
+from moldau.connect.sql.database import Column, Database, Rows, Table, TableName, Traits
 from moldau.connect.sql.fields import loose_field
 from moldau.connect.sql.values import Kind, text_of
 
@@ -24,6 +26,7 @@ _EXACT_DIGITS = 15  # of a number in a column for numbers
 
 class SQLite(Database):
     refusals = (ValueError, sqlite3.IntegrityError, sqlite3.DataError, OverflowError)
+    statement_errors = (sqlite3.OperationalError,)
 
     def __init__(self, address: SQLiteAddress, *, writes: bool) -> None:
         def connect() -> sqlite3.Connection:
@@ -44,6 +47,19 @@ class SQLite(Database):
     has_schemas = False
     has_late_rows = False  # there is one writer at a time
 
+    def interrupt(self) -> None:
+        with suppress(sqlite3.ProgrammingError):  # it is closed
+            self._driver.interrupt()
+
+    def find(self, name: TableName) -> Table | None:
+        table = super().find(name)
+        if table is not None:
+            views = "SELECT 1 FROM sqlite_master WHERE type = 'view' AND name = ? COLLATE NOCASE"
+            table.traits = Traits(is_view=bool(self.driver.execute(views, (name.table,)).fetchall()))
+            untyped = (column for column, type_ in table.columns.items() if isinstance(type_, sa.types.NullType))
+            table.kinds |= dict.fromkeys(untyped, Kind.ANY)
+        return table
+
     def partition(self, name: TableName) -> Partition:
         return {"protocol": "1", "table": str(name)}
 
@@ -62,8 +78,16 @@ class SQLite(Database):
         asked = f"EXPLAIN QUERY PLAN SELECT 1 FROM {self.quote(name)} WHERE {self.quote(column)} > 0"
         return any(row[-1].startswith("SEARCH") for row in self.driver.execute(asked))
 
-    def now(self, column: TypeEngine[Any], delay_ms: int) -> str:
+    def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         del column
+        # Texts are compared as they stand, so it takes the column's own spelling of the last time that was read.
+        text = _utc(at)
+        is_read = sa.and_(sa.func.typeof(time) == "text", sa.func.julianday(time) <= sa.func.julianday(text))
+        found = self.connection.scalar(sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read))
+        return round(at.timestamp() * 1000) if found is None else found  # the JDBC driver stores milliseconds
+
+    def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> str:
+        del table, time, column
         row = self.driver.execute("SELECT strftime('%Y-%m-%d %H:%M:%S', 'now', ?)", (f"-{delay_ms / 1000} seconds",))
         return str(row.fetchone()[0])
 
@@ -81,7 +105,22 @@ class SQLite(Database):
         conflict = (
             f"ON CONFLICT ({', '.join(map(self.quote, keys))}) DO {f'UPDATE SET {changed}' if changed else 'NOTHING'}"
         )
-        self._many(f"{self._insert(table, columns)} {conflict}", table, columns, rows)
+        insert = self._insert(table, columns) + ("" if table.traits.is_view else f" {conflict}")
+        if not table.traits.is_view and len(columns) == len(table.columns):
+            self._many(insert, table, columns, rows)
+            return
+        # INSERT checks NOT NULL of the absent columns before it finds the conflict, and a view has no conflicts.
+        name, places = self.quote(table.name), [columns.index(key) for key in keys]
+        same = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
+        assigned = ", ".join(f"{self.quote(column)} = ?" for column in columns if column not in keys)
+        cursor = self.driver.cursor()
+        for row in _stored(table, columns, rows):
+            key = [row[place] for place in places]
+            if not cursor.execute(f"SELECT 1 FROM {name} WHERE {same} LIMIT 1", key).fetchall():
+                cursor.execute(insert, row)
+            elif assigned:
+                values = [value for column, value in zip(columns, row, strict=True) if column not in keys]
+                cursor.execute(f"UPDATE {name} SET {assigned} WHERE {same}", values + key)
 
     def delete(self, table: Table, keys: Sequence[str], rows: Rows) -> None:
         where = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
@@ -92,27 +131,43 @@ class SQLite(Database):
         return f"INSERT INTO {self.quote(table.name)} ({names}) VALUES ({', '.join('?' * len(columns))})"
 
     def _many(self, statement: str, table: Table, columns: Sequence[str], rows: Rows) -> None:
-        stored = [_STORED.get(table.kinds[column]) for column in columns]
-        if any(stored):
-            values = [
-                each if to is None else [None if value is None else to(value) for value in each]
-                for each, to in zip(zip(*rows, strict=True), stored, strict=True)
-            ]
-            rows = list(zip(*values, strict=True))
-        self.driver.cursor().executemany(statement, rows)
+        self.driver.cursor().executemany(statement, _stored(table, columns, rows))
+
+    def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        values = super().fitted(table, column, values)
+        if table.kinds[column] in (Kind.FLOAT, Kind.ANY) and any(map(ne, values, values)):
+            raise ValueError("SQLite would store NaN as NULL: make its column one of TEXT")
+        return values
 
 
-def _number(value: Decimal | int) -> str:
-    if len(Decimal(value).normalize().as_tuple().digits) > _EXACT_DIGITS:
+def _stored(table: Table, columns: Sequence[str], rows: Rows) -> Rows:
+    stored = [_STORED.get(table.kinds[column]) for column in columns]
+    if not any(stored):
+        return rows
+    values = [
+        each if to is None else [None if value is None else to(value) for value in each]
+        for each, to in zip(zip(*rows, strict=True), stored, strict=True)
+    ]
+    return list(zip(*values, strict=True))
+
+
+def _number(value: Decimal | int) -> str | int | float:
+    """A column for numbers has integers of 64 bits and floats."""
+    number = Decimal(value)
+    if not number.is_finite():
+        return str(number)
+    if number.copy_abs() < 2**63 and number == int(number):
+        return int(number)
+    if Context(prec=_EXACT_DIGITS).create_decimal_from_float(float(number)) != number:
         raise ValueError(f"SQLite keeps {_EXACT_DIGITS} digits of {value}: make its column one of TEXT")
-    return str(value)
+    return float(number)
 
 
-def _utc(value: datetime) -> str:
-    return str(value.astimezone(UTC).replace(tzinfo=None) if value.tzinfo else value)
+def _utc(value: datetime | str) -> str:
+    return str(value.astimezone(UTC).replace(tzinfo=None) if isinstance(value, datetime) and value.tzinfo else value)
 
 
-_STORED: dict[Kind, Callable[[Any], str]] = {
+_STORED: dict[Kind, Callable[[Any], Any]] = {
     Kind.DECIMAL: _number,
     Kind.DATE: str,
     Kind.TIME: str,

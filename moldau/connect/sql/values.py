@@ -7,10 +7,11 @@ turned into what the column wants where that loses nothing, and refused where it
 from __future__ import annotations
 
 import base64
+import math
 import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal
+from decimal import Context, Decimal
 from enum import Enum
 from typing import Any
 
@@ -18,11 +19,19 @@ import msgspec
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
+from moldau.connect.json_numbers import NON_FINITE, non_finite_text
 from moldau.connect.records import Schema
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _WHOLE = re.compile(r"-?(0|[1-9][0-9]*)")
-_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
+_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?|NaN|-?Infinity")
+_NANOSECONDS = re.compile(r"[.,][0-9]{6}0*[1-9]")
+# PostgreSQL's own text for what Python has no value for: the database reads it.
+_FAR_DATE = re.compile(r"-?infinity|[0-9]{5,7}-[0-9-]{5}|[0-9-]{10} BC")
+_FAR_TIMESTAMP = re.compile(r"(?:[0-9]{5,6}|9999|0001|[0-9]{4}(?=.* BC))-[0-9-]{5} [0-9:.]{8,15}([-+][0-9:]+)?( BC)?")
+_END_OF_DAY = re.compile(r"24:00:00([-+][0-9:]+)?")
+_INTEGER_DIGITS = 40  # more than any column has; int() of 1e999999999 would take minutes
+_JSON = msgspec.json.Encoder(decimal_format="number")
 
 
 class Kind(Enum):
@@ -39,6 +48,7 @@ class Kind(Enum):
     LOCAL_TIMESTAMP = "a timestamp without time zone"
     TIMESTAMP = "a timestamp"
     JSON = "JSON"
+    ANY = "a value"  # a column of SQLite without a type
     OTHER = "a value that only the database knows"  # uuid, arrays, enumerations: given as text, which it reads
 
 
@@ -84,9 +94,14 @@ _AS_IS: dict[Kind, set[type]] = {
 }
 
 
+def shortened(value: Any) -> str:
+    """A value for a message."""
+    shown = str(value) if isinstance(value, Decimal | date | time) else repr(value)
+    return shown if len(shown) < 80 else shown[:77] + "..."
+
+
 def _refused(kind: Kind, value: Any) -> ValueError:
-    shown = repr(value)
-    return ValueError(f"{shown if len(shown) < 80 else shown[:77] + '...'} is not {kind.value}")
+    return ValueError(f"{shortened(value)} is not {kind.value}")
 
 
 def _boolean(value: Any) -> bool:
@@ -98,24 +113,46 @@ def _boolean(value: Any) -> bool:
 
 
 def _integer(value: Any) -> int:
-    if isinstance(value, int) or (isinstance(value, float | Decimal) and value == value // 1):
+    if isinstance(value, int):
         return int(value)
+    if isinstance(value, float | Decimal):
+        number = Decimal(str(value))  # the digits as they were written: 1e18 need not be that float exactly
+        if number.is_finite() and number.adjusted() < _INTEGER_DIGITS and number == int(number):
+            return int(number)
     # A text such as 007 is no number to its owner.
     if isinstance(value, str) and _WHOLE.fullmatch(value):
         return int(value)
     raise _refused(Kind.INTEGER, value)
 
 
+def is_nearest(stored: float, number: Decimal) -> bool:
+    """Whether a float gives back all digits of `number`, as it does for 0.1 and for 0.10000000000000001."""
+    if not math.isfinite(stored):
+        return False
+    if Decimal(repr(stored)) == number:
+        return True
+    digits = len("".join(map(str, number.as_tuple().digits)).rstrip("0"))
+    return Context(prec=max(digits, 1)).create_decimal_from_float(stored) == number
+
+
 def _float(value: Any) -> float:
-    if isinstance(value, int | float | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value)):
+    if isinstance(value, float) or (isinstance(value, int) and abs(value) <= 2**53):
         return float(value)
-    raise _refused(Kind.FLOAT, value)
+    number = _decimal(value, Kind.FLOAT)
+    if number.is_finite() and not is_nearest(float(number), number):
+        raise ValueError(f"a floating-point column would round {shortened(value)}: use a numeric column")
+    return float(number)
 
 
-def _decimal(value: Any) -> Decimal:
-    if isinstance(value, int | float | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value)):
-        return Decimal(str(int(value) if isinstance(value, bool) else value))
-    raise _refused(Kind.DECIMAL, value)
+def _decimal(value: Any, kind: Kind = Kind.DECIMAL) -> Decimal:
+    if isinstance(value, int | Decimal):
+        return Decimal(value)
+    if isinstance(value, float) or (isinstance(value, str) and _NUMBER.fullmatch(value)):
+        try:
+            return Decimal(str(value))
+        except ArithmeticError:
+            pass  # an exponent of 19 digits
+    raise _refused(kind, value)
 
 
 def text_of(value: Any) -> str:
@@ -124,7 +161,23 @@ def text_of(value: Any) -> str:
         return value
     if isinstance(value, Decimal | date | time):
         return str(value)
-    return msgspec.json.encode(value).decode()
+    if isinstance(value, float) and not math.isfinite(value):
+        return non_finite_text(value)
+    return _json_text(value)
+
+
+def _json_text(value: Any) -> str:
+    text = _JSON.encode(value)
+    # msgspec writes null for NaN and the infinities.
+    return (_JSON.encode(_finite(value)) if b"null" in text else text).decode()
+
+
+def _finite(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _finite(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_finite(each) for each in value]
+    return non_finite_text(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
 def _bytes(value: Any) -> bytes:
@@ -137,10 +190,16 @@ def _bytes(value: Any) -> bytes:
         raise _refused(Kind.BYTES, value) from None
 
 
-def _date(value: Any) -> date:
+def _date(value: Any) -> date | str:
+    if isinstance(value, str) and _FAR_DATE.fullmatch(value):
+        return value
     try:
         if isinstance(value, datetime):
-            return value.astimezone(UTC).date()
+            at = _timestamp(value)
+            assert isinstance(at, datetime)
+            if at.astimezone(UTC).time() != time():
+                raise ValueError("it has a time of day")
+            return at.astimezone(UTC).date()
         if isinstance(value, date):
             return value
         if type(value) is int:
@@ -150,7 +209,15 @@ def _date(value: Any) -> date:
         raise _refused(Kind.DATE, value) from None
 
 
-def _time(value: Any) -> time:
+def _require_microseconds(value: Any) -> None:
+    if isinstance(value, str) and _NANOSECONDS.search(value):
+        raise ValueError(f"{shortened(value)} has nanoseconds, and a column keeps only microseconds: use a text column")
+
+
+def _time(value: Any) -> time | str:
+    if isinstance(value, str) and _END_OF_DAY.fullmatch(value):
+        return value
+    _require_microseconds(value)
     try:
         if isinstance(value, time):
             return value
@@ -161,30 +228,53 @@ def _time(value: Any) -> time:
         raise _refused(Kind.TIME, value) from None
 
 
-def _timestamp(value: Any) -> datetime:
+def _timestamp(value: Any) -> datetime | str:
     """A text or number without time zone is in UTC."""
+    if isinstance(value, str):
+        if value in ("infinity", "-infinity"):
+            return value
+        if far := _FAR_TIMESTAMP.fullmatch(value):
+            return value if far[1] else f"{value.removesuffix(' BC')}+00{far[2] or ''}"
+        _require_microseconds(value)
     try:
         if type(value) is int:
             return _EPOCH + timedelta(milliseconds=value)
+        if type(value) is date:
+            return datetime.combine(value, time(), UTC)
         at = value if isinstance(value, datetime) else datetime.fromisoformat(value)
         return at.replace(tzinfo=UTC) if at.tzinfo is None else at
     except (ValueError, TypeError, OverflowError):
         raise _refused(Kind.TIMESTAMP, value) from None
 
 
-def _local_timestamp(value: Any) -> datetime:
-    return _timestamp(value).astimezone(UTC).replace(tzinfo=None)
+def _local_timestamp(value: Any) -> datetime | str:
+    at = _timestamp(value)
+    try:
+        if isinstance(at, str):
+            far = _FAR_TIMESTAMP.fullmatch(at)
+            if far is None or not far[1].strip("+-0:"):
+                return at
+            at = datetime.fromisoformat(at)  # the database would ignore its zone
+        return at.astimezone(UTC).replace(tzinfo=None)
+    except (ValueError, OverflowError):
+        raise _refused(Kind.LOCAL_TIMESTAMP, value) from None
 
 
 def _json(value: Any) -> str:
     """A text is JSON already, as for every column whose text the database reads."""
     if not isinstance(value, str):
-        return msgspec.json.encode(value).decode()
+        return _json_text(value)
     try:
-        msgspec.json.decode(value)
-    except msgspec.DecodeError:
+        msgspec.json.decode(value, type=msgspec.Raw)
+    except (msgspec.DecodeError, RecursionError):
         raise _refused(Kind.JSON, value) from None
     return value
+
+
+def _any(value: Any) -> Any:
+    if isinstance(value, Decimal) and value.is_finite() and is_nearest(float(value), value):
+        return float(value)
+    return value if isinstance(value, int | float | bytes) else text_of(value)
 
 
 def _other(value: Any) -> Any:
@@ -203,6 +293,7 @@ _CONVERSIONS: dict[Kind, Callable[[Any], Any]] = {
     Kind.LOCAL_TIMESTAMP: _local_timestamp,
     Kind.TIMESTAMP: _timestamp,
     Kind.JSON: _json,
+    Kind.ANY: _any,
     Kind.OTHER: _other,
 }
 
@@ -211,14 +302,25 @@ def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any]
     """The type of a new column for these values; None where all of them are None and nothing says more."""
     if schema is not None:
         return _BY_SCHEMA[schema.type]
-    found = set(map(type, values)) - {type(None)}
+    present = [each for each in values if each is not None]
+    found = set(map(type, present))
     if not found:
         return None
-    if found == {int, float}:
+    if found == {int}:
+        return sa.BigInteger() if all(-(2**63) <= each < 2**63 for each in present) else sa.Numeric()
+    if found != {str} and all(type(each) in (int, float, Decimal) or _is_non_finite(each) for each in present):
+        try:
+            convert(Kind.FLOAT, present)
+        except ValueError:
+            return sa.Numeric()
         return sa.Double()
     if len(found) > 1:
         return sa.Text()
     return next((column for type_, column in _BY_VALUE if issubclass(next(iter(found)), type_)), sa.Text())
+
+
+def _is_non_finite(value: Any) -> bool:
+    return isinstance(value, str) and value in NON_FINITE
 
 
 # In this order: a bool is an int, and a datetime a date.

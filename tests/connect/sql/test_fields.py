@@ -29,7 +29,7 @@ def _text(*values: str | None) -> tuple[Schema, list[Any]]:
         (sa.REAL(), [0.5], Schema("float", optional=True), [0.5]),
         (sa.DateTime(), [NOON.replace(tzinfo=None), None], Schema("timestamp", optional=True), [NOON, None]),
         (sa.Numeric(), [None], Schema("decimal", optional=True), [None]),
-        (sa.Numeric(), [Decimal("NaN"), Decimal("1.0")], Schema("string", optional=True), ["NaN", "1.0"]),
+        (sa.Numeric(), [Decimal("NaN")], Schema("string", optional=True), ["NaN"]),
         (postgresql.UUID(), ["x"], Schema("string", optional=True), ["x"]),
         (
             postgresql.ARRAY(sa.Text()),
@@ -43,11 +43,11 @@ def test_columns_with_a_type(column: Any, values: list[Any], schema: Schema, exp
     assert field(column, values) == (schema, expected)
 
 
-def test_decimals_have_one_scale_and_all_their_digits() -> None:
+def test_decimals_keep_their_own_scale_and_all_their_digits() -> None:
     long = Decimal("1" * 40 + ".5")
-    schema, values = field(sa.Numeric(), [long, Decimal("0.125"), None])
-    assert schema.scale == 3
-    assert list(map(str, values)) == ["1" * 40 + ".500", "0.125", "None"]
+    schemas, values = field(sa.Numeric(), [long, Decimal("0.125"), Decimal("NaN")])
+    assert [(each.type, each.scale) for each in schemas] == [("decimal", 1), ("decimal", 3), ("string", 0)]
+    assert list(values) == [long, Decimal("0.125"), "NaN"]
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from moldau.connect.converters import JsonConverter
 from moldau.connect.plugins import find
 from moldau.connect.records import RowRecords
 from moldau.connect.sql.database import TableChanged
-from moldau.connect.sql.sink import SqlSink
+from moldau.connect.sql.sink import SqlSink, UnusableTable
 from moldau.connect.testing import MemoryGroup, SinkContract
 from tests.connect.sql.conftest import Target
 
@@ -210,8 +210,8 @@ def test_text_that_postgresql_cannot_have_is_refused(postgresql: Target) -> None
 def test_names_that_postgresql_would_cut_are_refused(postgresql: Target) -> None:
     group = run(postgresql, MAKE, records((None, {"a" * 64: 1}), (None, {"a" * 63: 2}), (None, {"": 3})))
     assert [each.offset for each in group.refused] == [0, 2]
-    group = run(postgresql, MAKE, records((None, {"a": 1}), topic="t" * 64))
-    assert len(group.refused) == 1
+    with pytest.raises(UnusableTable, match=r"set table\.name\.format"):
+        run(postgresql, MAKE, records((None, {"a": 1}), topic="t" * 64))
 
 
 def test_records_of_nulls(target: Target) -> None:

@@ -382,8 +382,9 @@ def test_times_that_python_does_not_have(postgresql: Target) -> None:
         postgresql.sql(f"INSERT INTO t VALUES ({number}, {value}, {value}, {value})")
     topics = MemoryTopics()
     topics.run(SqlSource("c", {"connection.url": postgresql.url, **SETTINGS, "mode": "incrementing"}))
-    days = [date(9999, 12, 30), date(1, 1, 2), date(9999, 12, 30), date(1, 1, 2), date(2026, 3, 29), None]
+    days = ["infinity", "-infinity", "20000-01-01", "0044-03-15 BC", date(2026, 3, 29), None]
     assert [record.value["day"] for record in topics.records] == days
-    for name in ("at", "until"):
-        found = [record.value[name] for record in topics.records]
-        assert [None if each is None else each.year for each in found] == [9999, 1, 9999, 1, 2026, None]
+    far = ["infinity", "-infinity", "20000-01-01 00:00:00", "0044-03-15 00:00:00 BC"]
+    assert [record.value["at"] for record in topics.records] == [*far, datetime(2026, 3, 29, 2, 30, tzinfo=UTC), None]
+    types = [record.value_schema.fields["until"].type for record in topics.records if record.value_schema]
+    assert types == ["string"] * 4 + ["timestamp"] * 2

@@ -1,0 +1,54 @@
+"""Groups the changes of a batch into statements, such that the result is that of applying them one by one.
+
+Pure logic. What a table allows is in its `Traits`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import Any, NamedTuple
+
+
+class Change(NamedTuple):
+    """What a record asks for: its fields written, or with None its key deleted."""
+
+    fields: Mapping[str, Any] | None
+    key: Mapping[str, Any]
+
+
+def _form(change: Change) -> tuple[str, ...] | None:
+    """Changes of one form fit one statement. A field that is absent is not the same as one that is null."""
+    return None if change.fields is None else tuple(change.fields)
+
+
+def runs(changes: Sequence[Change]) -> list[list[Change]]:
+    """Groups of one form, with all changes in their order."""
+    return [list(run) for _, run in groupby(changes, _form)]
+
+
+def by_key(changes: Sequence[Change], keys: Sequence[Hashable] | None) -> list[list[Change]]:
+    """Fewer groups, for a table whose rows do not affect each other: only the changes of each key keep their order."""
+    forms = list(map(_form, changes))
+    if len(set(forms)) == 1:
+        return [list(changes)]
+    last: dict[Hashable, tuple[int, tuple[str, ...] | None]] = {}
+    groups: dict[tuple[int, tuple[str, ...] | None], list[Change]] = {}
+    for change, form, key in zip(changes, forms, keys or range(len(changes)), strict=True):
+        step, before = last.get(key, (0, form))
+        place = last[key] = (step + (form != before), form)
+        groups.setdefault(place, []).append(change)
+    return [groups[place] for place in sorted(groups, key=lambda place: place[0])]
+
+
+def without_repeats(keys: Sequence[Hashable]) -> Iterator[slice]:
+    """Consecutive parts in which no key comes twice."""
+    start = 0
+    seen: set[Hashable] = set()
+    for index, key in enumerate(keys):
+        if key in seen:
+            yield slice(start, index)
+            start = index
+            seen.clear()
+        seen.add(key)
+    yield slice(start, len(keys))

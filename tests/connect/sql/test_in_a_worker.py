@@ -1,0 +1,143 @@
+"""The SQL sink with a worker, a pooler, policies and locks around it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from moldau.client.admin import Cluster
+from moldau.connect import BadRecords, worker
+from moldau.connect.config import WorkerSettings
+from moldau.connect.sql.postgresql import PostgreSQL as Connection
+from moldau.connect.sql.sink import SqlSink
+from moldau.connect.tasks import Task
+from tests.connect.sql.conftest import Target
+from tests.connect.sql.test_sink import UPSERT, records, run
+from tests.support.admin import make_topic
+from tests.support.connect_rig import QUICK, Rig, until
+from tests.support.ports import free_port
+from tests.support.postgresql import PostgreSQL
+from tests.support.tools import need
+
+
+def _sink(target: Target, **more: str) -> dict[str, str]:
+    return {"name": "c", "connector.class": "JdbcSink", "topics": "lines", "connection.url": target.url, **more}
+
+
+def _produce(rig: Rig, *values: bytes) -> None:
+    producer = rig.connection.producer({})
+    for value in values:
+        producer.produce("lines", b'{"id":%b}' % value)
+    producer.flush()
+
+
+def _once(rig: Rig, config: dict[str, str]) -> Task:
+    running = worker.Worker(WorkerSettings(QUICK), rig.connection, once=True)
+    try:
+        (task,) = running.create(config).tasks
+        until(lambda: not task.alive)
+    finally:
+        running.close()
+    return task
+
+
+@pytest.mark.slow
+def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: Rig, sqlite: Target) -> None:
+    config = _sink(sqlite, **{"errors.tolerance": "all"})
+    _produce(rig, b"1", b"2")
+    assert "there is no table lines" in str(_once(rig, config).failure)
+    sqlite.sql("CREATE TABLE lines (id int)")
+    _once(rig, config)
+    Cluster(rig.connection).delete_topic("lines")
+    assert "lines" in str(_once(rig, config).failure)
+    make_topic(rig.connection.bootstrap, "lines", 1)
+    _produce(rig, b"3", b"4", b"5")
+    _once(rig, config)
+    assert sqlite.sql("SELECT id FROM lines") == [(1,), (2,), (3,), (4,), (5,)]
+
+
+@pytest.mark.parametrize("bad", [b'"x"', b"no json"])
+def test_the_records_before_a_bad_one_are_written(rig: Rig, sqlite: Target, bad: bytes) -> None:
+    sqlite.sql("CREATE TABLE lines (id int)")
+    _produce(rig, b"1", bad, b"2")
+    assert str(_once(rig, _sink(sqlite)).failure).startswith("lines-0, offset 1: ")
+    assert sqlite.sql("SELECT id FROM lines") == [(1,)]
+
+
+@pytest.mark.slow
+def test_deleting_a_connector_cancels_its_statement(
+    rig: Rig, postgresql: Target, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(worker, "_INTERRUPT_AFTER_S", 0.0)
+    postgresql.sql("CREATE TABLE lines (id int)")
+    _produce(rig, b"1")
+    waiting = "SELECT 1 FROM pg_locks WHERE NOT granted"
+    with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other, rig.worker() as running:
+        other.execute("LOCK lines")
+        (task,) = running.create(_sink(postgresql)).tasks
+        until(lambda: bool(postgresql.sql(waiting)))
+        running.delete("c")
+        assert not task.alive
+        assert not postgresql.sql(waiting)
+
+
+def test_a_policy_rejects_single_rows(postgresql: Target) -> None:
+    postgresql.sql(
+        """CREATE TABLE t (id int); ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (id <> 3);
+        CREATE ROLE limited; GRANT ALL ON SCHEMA public TO limited; GRANT ALL ON t TO limited"""
+    )
+    limited = Target(f"{postgresql.url}?options=-crole%3Dlimited")
+    group = run(limited, {}, records(*((None, {"id": number}) for number in range(20))))
+    assert [each.offset for each in group.refused] == [3]
+    assert postgresql.sql("SELECT count(*) FROM t") == [(19,)]
+
+
+@pytest.mark.parametrize(("skips", "named"), [(False, 1), (True, 200)])
+def test_bad_records_are_found_without_looking_the_table_up_for_each(
+    postgresql: Target, monkeypatch: pytest.MonkeyPatch, skips: bool, named: int
+) -> None:
+    postgresql.sql("CREATE TABLE t (id int)")
+    sink = SqlSink("c", {"connection.url": postgresql.url})
+    sink.skips_bad_records = skips
+    sink.start()
+    looked_up, find = [], Connection.find
+    monkeypatch.setattr(Connection, "find", lambda self, name: looked_up.append(name) or find(self, name))
+    with pytest.raises(BadRecords) as caught:
+        sink.put(records(*[(None, {"id": "x"})] * 200))
+    sink.stop()
+    assert len(caught.value.reasons) == named
+    assert len(looked_up) <= 2
+
+
+def _accepts(url: str) -> bool:
+    try:
+        psycopg.connect(url).close()
+    except psycopg.OperationalError:
+        return False
+    return True
+
+
+@pytest.mark.slow
+def test_sinks_share_one_connection_of_a_pooler(
+    postgresql: Target, postgresql_server: PostgreSQL, tmp_path: Path
+) -> None:
+    postgresql.sql("CREATE TABLE a (id int PRIMARY KEY, v float8); CREATE TABLE b (id int PRIMARY KEY, v bigint)")
+    port, settings = free_port(), tmp_path / "pool.ini"
+    settings.write_text(
+        f"[databases]\ndb = host=127.0.0.1 port={postgresql_server.port} dbname=postgres user=postgres\n"
+        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"
+        f"pool_mode = transaction\ndefault_pool_size = 1\n{'user = nobody' if os.getuid() == 0 else ''}\n"
+    )
+    pooled = Target(f"postgresql://postgres@127.0.0.1:{port}/db")
+    with subprocess.Popen([need("pgbouncer"), "-q", str(settings)]) as pooler:
+        try:
+            until(lambda: _accepts(pooled.url))
+            for topic in "ab":
+                run(pooled, UPSERT, records(*((key, {"v": 42}) for key in range(1000)), topic=topic))
+        finally:
+            pooler.kill()
+    assert postgresql.sql("SELECT v, count(*) FROM b GROUP BY v") == [(42, 1000)]
