@@ -6,7 +6,6 @@ starts a new one from what is stored. Never here: topics, converters, transactio
 
 from __future__ import annotations
 
-import inspect
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -14,6 +13,7 @@ from typing import Any, ClassVar
 
 from moldau.connect.records import Offsets, Positions, SinkRecord, SourceBatch, TopicPartition
 from moldau.connect.settings import BadSettings, declared, parse_settings
+from moldau.worker.user_code import require_sync
 
 
 class BadRecords(Exception):
@@ -155,10 +155,3 @@ def _require_plain_methods(kind: type[Connector]) -> None:
                 require_sync(getattr(kind, name), f"{kind.__name__}.{name}")
             except TypeError as error:
                 raise BadSettings({"connector.class": str(error)}) from None
-
-
-def require_sync(function: object, role: str) -> None:
-    """Raises TypeError for an `async def`, also in a partial or as `__call__`."""
-    for each in (function, type(function).__call__):
-        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
-            raise TypeError(f"{role} is an `async def`, which would never be awaited: use a plain function")

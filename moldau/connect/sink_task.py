@@ -24,7 +24,7 @@ from moldau.client.denials import GROUP, denial
 from moldau.client.errors import NotFound
 from moldau.client.headers import all_headers, headers_of
 from moldau.connect.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, WorkerSettings
-from moldau.connect.connector import BadRecords, SinkConnector, require_sync
+from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.dead_letters import DeadLetters, Stage
 from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
@@ -32,6 +32,7 @@ from moldau.connect.rights import require_sink_rights
 from moldau.connect.tasks import State, Task, TaskFailed
 from moldau.connect.topic_ids import TopicIds
 from moldau.worker.tracing import HEADER, Tracer
+from moldau.worker.user_code import require_sync
 
 logger = logging.getLogger("moldau.connect")
 
