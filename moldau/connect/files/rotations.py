@@ -229,7 +229,7 @@ class Search:
             self.suspects += [
                 path
                 for path, found in self._seen.items()
-                if path.startswith(self._target)
+                if (path.startswith(self._target) or (self.missing and self._target in families.without_numbers(path)))
                 and path not in history
                 and found.modified_ns > self._since_ns
                 and found.id not in self._sources.trackers.by_id

@@ -53,6 +53,7 @@ _AROUND = b"[](){}<>|:,;.\"'=*"
 _BRACKETS = b"[](){}<>:*"
 _UNMISTAKABLE = frozenset(b"critical fatal error warn warning info notice debug".split())
 _CALENDAR = frozenset(b"Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec Mon Tue Wed Thu Fri Sat Sun".split())
+_NOUNS = frozenset(b"error errors failure exception fatal warning warnings".split())
 _NONE = frozenset(b"0 no not zero without".split())
 _ANY = frozenset(spelled for word in (*_LEVELS, *_PROSE) for spelled in (word, word.capitalize(), word.upper()))
 _SEPARATED = bytes.maketrans(_AROUND, b" " * len(_AROUND))
@@ -89,6 +90,8 @@ def _leading_level(tokens: list[bytes]) -> str | None:
     """A level among the fields before the message, which is taken to begin with two ordinary words in a row."""
     words = in_a_row = 0
     for token in tokens:
+        if token in (b"-", b"|") and in_a_row <= 2:  # between fields: my app - INFO - text
+            in_a_row = 0
         if b'"' in token or b"=" in token or in_a_row == 2:
             return None
         for part in token.split(b"|") if b"|" in token else (token,):
@@ -109,7 +112,8 @@ def _by_prose(tokens: list[bytes]) -> str:
     words = [token.strip(_BRACKETS + b",;.!").lower() for token in tokens]
     for number, word in enumerate(words):
         is_none = (number and words[number - 1] in _NONE) or words[number + 1 : number + 2] in ([b"0"], [b"none"])
-        if word in _PROSE and not is_none:
+        is_mention = number > 0 and tokens[number].rstrip(b",;.") in _NOUNS  # "opened the error page"
+        if word in _PROSE and not is_none and not is_mention:
             return _PROSE[word]
     return PLAIN
 

@@ -13,18 +13,20 @@ import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
+from zoneinfo import ZoneInfo
 
 _DAY_MS = 86_400_000
 _MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
 _MONTHS = {name: number for number, name in enumerate(_MONTH_NAMES.split(), 1)}
-# Abbreviations in minutes east of UTC. None: it has several meanings, so only the configured zone can settle it.
+# Abbreviations in minutes east of UTC. None: ambiguous or rare, so only the configured zone can settle it.
 NAMED_ZONES: dict[str, int | None] = {
     name: minutes
     for minutes, names in {
         0: "Z UT UTC GMT WET", 60: "CET MET MEZ WEST WAT", 120: "CEST MEST MESZ EET SAST CAT", 180: "EEST MSK EAT IDT",
         300: "PKT", 420: "WIB ICT", 480: "HKT SGT AWST", 540: "JST KST", 570: "ACST", 600: "AEST", 630: "ACDT",
         660: "AEDT", 720: "NZST", 780: "NZDT", -150: "NDT", -180: "ADT BRT", -210: "NST", -240: "EDT", -300: "EST",
-        -360: "MDT", -420: "MST PDT", -480: "PST AKDT", -540: "AKST", -600: "HST", None: "CST CDT IST BST AST GST SST",
+        -360: "MDT", -420: "MST PDT", -480: "PST AKDT", -540: "AKST", -600: "HST",
+        None: "CST CDT IST BST AST GST SST NPT PHT MYT MMT WITA WIT TRT IRST UZT CLT CLST COT PET ART UYT VET BRST HDT",
     }.items()
     for name in names.split()
 }  # fmt: skip
@@ -32,11 +34,12 @@ _CLOCK = (
     r"(?P<clock>\d\d?:\d\d)(?::(?P<second>[0-5]\d|60)(?:[.,](?P<fraction>\d++))?+)?+(?!:?\d)"
     r"(?:\s?(?P<half>[AP]M|[ap]m|[ap]\.m\.)(?![\w-]))?"
 )
+_REGION = r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific|Etc)(?:/[A-Z][\w+-]{1,30}){1,2}"
 _OFFSET = r"[+-](?:0\d|1[0-4]):?(?:00|15|30|45)"
 # After a space, "-15" is more likely the start of the message, unless nothing or PostgreSQL's "[pid]" follows.
 _ZONE = (
     rf"(?:\s?(?P<zone>(?<!\s)[+-]\d\d(?::?\d\d)?|{_OFFSET}|[+-]\d\d(?=$|\]| \[)"
-    rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{'|'.join(NAMED_ZONES)})(?!\w))?"
+    rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{_REGION}|{'|'.join(NAMED_ZONES)})(?!\w))?"
 )
 
 # Each with the parts of a day, and the clock: what stands in the minute is looked up, and only the rest is added.
@@ -89,7 +92,7 @@ class Times:
                 minute = self._minute(day, clock, zone, year)
             else:
                 minute = self._latest(day, clock, zone)
-        except (ValueError, KeyError, OverflowError):
+        except (ValueError, KeyError, OverflowError, OSError):
             return None
         return minute + int(second or 0) * 1000 + (int(fraction[:3].ljust(3, "0")) if fraction else 0)
 
@@ -116,6 +119,8 @@ class Times:
 
 def _in_zone(moment: datetime, zone: str) -> datetime:
     """Raises ValueError for an ambiguous abbreviation that is not the configured zone's."""
+    if "/" in zone:
+        return moment.replace(tzinfo=ZoneInfo(zone))
     if zone in NAMED_ZONES:
         for each in (moment, moment.replace(fold=1)):
             if zone == (each if each.tzinfo else each.astimezone()).tzname():
