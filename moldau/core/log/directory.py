@@ -103,7 +103,7 @@ class LogDirectory:
         self.unfinished: list[Key] = []  # partitions that were on their way here when the last run ended
         self.arriving: set[PartitionLog] = set()  # those that are about to live here
         self.damaged_copies: dict[tuple[bytes, int], str] = {}  # old files of replicas under repair, by topic id
-        self.vanished: dict[Key, int] = {}  # end offsets of partitions whose directory went since the clean shutdown
+        self.vanished: dict[Key, int] = {}  # recovery points of partitions whose directory is gone
         self.cordoned = False  # it gets no new partitions
         self._call_soon = call_soon
         self.writer = LogWriter(files, clock, config, workers.write, call_soon)
@@ -191,18 +191,18 @@ class LogDirectory:
         found = partition_directories(self._files, self.path, self.siblings)
         self.unfinished = found.unfinished
         self.damaged_copies = found.damaged
-        if self.clean:
-            ends = read_offsets(self._files, self.path, names.RECOVERY_POINTS_FILE)
-            self.vanished = {key: ends[key] for key in ends.keys() - {*found.keys, *found.undecided} if ends[key]}
+        ends = read_offsets(self._files, self.path, names.RECOVERY_POINTS_FILE)
+        known = {*found.keys, *found.undecided}
+        self.vanished = {key: end for key, end in ends.items() if end and key not in known}
         for path in found.left:
             if self.reserve.given_up:
                 remove_tree(self._files, path)  # what follows may need the room
                 continue
             self._workers.files.submit(partial(remove_tree, self._files, path), _removed)
-        recovery, starts, cleaned, watermarks = (
-            forget_others(self._files, self.path, name, {*found.keys, *found.undecided})
+        recovery = forget_others(self._files, self.path, names.RECOVERY_POINTS_FILE, known, ends)
+        starts, cleaned, watermarks = (
+            forget_others(self._files, self.path, name, known)
             for name in (
-                names.RECOVERY_POINTS_FILE,
                 names.START_OFFSETS_FILE,
                 names.CLEANER_OFFSETS_FILE,
                 names.HIGH_WATERMARKS_FILE,

@@ -60,12 +60,15 @@ def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
         return {}
 
 
-def forget_others(files: Files, root: str, name: str, known: Set[Key]) -> dict[Key, int]:
+def forget_others(
+    files: Files, root: str, name: str, known: Set[Key], offsets: dict[Key, int] | None = None
+) -> dict[Key, int]:
     """An offset checkpoint without partitions that are not here: it must not speak for the next ones of their names.
 
-    Raises OSError, but not where the disk is full: then the file stays as it is.
+    `offsets`: its content, if it was read already. Raises OSError, except on a full disk: then the file stays as it is.
     """
-    offsets = read_offsets(files, root, name)
+    if offsets is None:
+        offsets = read_offsets(files, root, name)
     kept = {key: offset for key, offset in offsets.items() if key in known}
     if any(offset for key, offset in offsets.items() if key not in known):
         try:

@@ -432,7 +432,7 @@ class Replicas:
             home.in_background(work, lambda result, failure: turns.run(partial(done, result, failure)))
 
     def _vanished_from(self, topic: TopicImage, index: int, state: PartitionImage) -> LogDirectory | None:
-        """The log directory that had the partition at its clean shutdown and should still have it, but does not."""
+        """The log directory that had the partition in the last run and should still have it, but does not."""
         home = self.directories.by_id(directory_of(state, self.node_id))
         return home if home is not None and (topic.name, index) in home.vanished else None
 

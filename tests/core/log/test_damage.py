@@ -8,6 +8,7 @@ import pytest
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OsFiles
+from moldau.core.log.closing import remove_tree
 from moldau.core.log.config import LogConfig
 from moldau.core.log.cutting import segment_paths, unlink_all
 from moldau.core.log.damage import Kind, load_damage, missing
@@ -64,6 +65,13 @@ def test_a_segment_that_goes_while_the_broker_runs() -> None:
     with pytest.raises(CorruptData):
         stored(rig.log())
     assert rig.log().damage is not None
+
+
+def test_a_missing_partition_directory_is_noticed_after_a_crash() -> None:
+    rig, directory, bounds = stopped()
+    rig.open()
+    remove_tree(rig.disk, directory)
+    assert rig.kill().vanished == {("orders", 0): bounds[-1]}
 
 
 def test_log_repair_accepts_a_gap(tmp_path: Path) -> None:
