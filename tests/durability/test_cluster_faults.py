@@ -2,8 +2,8 @@
 
 A node is killed, stopped, frozen, or cut off in one direction; it leads the metadata quorum or a partition, or only
 follows. What was acknowledged stays, once and in order, transactions are whole, groups go on, no live broker is
-given up, and all replicas are equal in the end. Excused is what librdkafka stores twice after an answer of Apache
-Kafka's nodes (tests/support/new_epochs.py).
+given up, a Java consumer receives the next record within 5 s, and all replicas are equal in the end.
+Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes (tests/support/new_epochs.py).
 
 The oracle is proven in test_history.py, test_new_epochs.py and test_payments.py.
 """
@@ -11,7 +11,9 @@ The oracle is proven in test_history.py, test_new_epochs.py and test_payments.py
 from __future__ import annotations
 
 import itertools
+import os
 import random
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -19,14 +21,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, TopicPartition
+from confluent_kafka import Consumer, ElectionType, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.conftest import Result
 from tests.support import payments, tools
-from tests.support.cluster import NODES
+from tests.support.cluster import NODES, Cluster
 from tests.support.fault_cluster import FaultCluster, Fencing, fencings
 from tests.support.history import group_problems, problems
+from tests.support.java_consumer import JavaConsumer
 from tests.support.load import (
     PATIENCE_S,
     CommittingConsumer,
@@ -57,6 +60,7 @@ CONFIGS = {
 ROLES = ("leader", "follower", "controller")
 AWAY_S = (0.0, 5.0, 15.0)  # how long a killed node stays away
 OUT_S = (1.0, 12.0)  # how long a node is frozen or cut off: shorter and longer than a session
+NEXT_RECORD_S = 5.0  # until a Java consumer has a record that the new leader acknowledged
 HEARD_AGAIN_S = 3.0  # a heartbeat on its way may be lost with its connection; the next follows after its 2 s are up
 
 
@@ -82,6 +86,8 @@ class Load:
         where = (cluster, PAYMENTS, PARTITIONS)
         self.java = JavaLoad(cluster, TOPIC, PAYMENTS, PARTITIONS, "java")
         stack.callback(self.java.kill)
+        self.java_consumer = JavaConsumer(cluster.bootstrap, TOPIC, PARTITIONS)
+        stack.callback(self.java_consumer.close)
         self.librdkafka = IdempotentProducer(cluster, TOPIC, PARTITIONS, "confluent", pause_s=0.005)
         self.producers = [
             self.librdkafka,
@@ -111,6 +117,10 @@ class Load:
         while stuck := [name for name, count in self.progress().items() if count == before[name]]:
             assert time.monotonic() < deadline, f"not in {PATIENCE_S} s: {stuck}"
             time.sleep(0.05)
+
+    def last_acknowledged(self) -> dict[int, int]:
+        """The offset of the Java producer's last acknowledged record in each partition."""
+        return {send.partition: send.offset for send in self.java.sends() if send.offset is not None}
 
 
 def chosen(cluster: FaultCluster, role: str, moments: random.Random) -> int:
@@ -160,6 +170,7 @@ def faults(cluster: FaultCluster, load: Load, moments: random.Random, seconds: f
             wait_until(f"node {id} is back", lambda id=id: id in admin.list_topics(timeout=30).brokers)
             fault = Fault(id, f"{role} {what} for {out:g} s:", begun, time.time())
             load.wait_for_progress()
+            assert load.java_consumer.receives(load.last_acknowledged(), NEXT_RECORD_S), f"consumer stalls: {fault}"
             print(f"{time.strftime('%X')} {fault}, all clients get on after {time.time() - begun:.1f} s", flush=True)
             yield fault
 
@@ -203,6 +214,7 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
             wait_until("every partition is led", lambda: all_led(cluster.bootstrap))
         load = Load(cluster, stack)
         load.wait_for_progress()
+        assert load.java_consumer.receives(load.last_acknowledged(), PATIENCE_S)
         done = list(faults(cluster, load, moments, seconds))
         for worker in (*load.producers, *load.payers[:2]):
             worker.stop()
@@ -250,3 +262,40 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
     kafkas = [0] if nodes == "moldau" else [1, 2] if proving() else [moments.choice((1, 2))]
     for count in kafkas:
         result(kafkas=count, seed=seed, **run(tmp_path / str(count), moments, seconds, count))
+
+
+def test_a_java_consumer_follows_each_change_of_leader(tmp_path: Path) -> None:
+    """The record is sent while the old leader is still away, or while it runs and only leads no more."""
+    tools.need_peer()
+    with ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(tmp_path, {"auto.leader.rebalance.enable": "false"}))
+        admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+        admin.create_topics([NewTopic(TOPIC, 1, 3)])[TOPIC].result(PATIENCE_S)
+        consumer = JavaConsumer(cluster.bootstrap, TOPIC, 1)
+        stack.callback(consumer.close)
+
+        def next_record_arrives(servers: str, timeout_s: float = NEXT_RECORD_S) -> bool:
+            offsets: list[int] = []
+            producer = Producer({"bootstrap.servers": servers, "log_level": 0})
+            producer.produce(TOPIC, b"next", on_delivery=lambda _error, message: offsets.append(message.offset()))
+            assert producer.flush(PATIENCE_S) == 0
+            return consumer.receives({0: offsets[0]}, timeout_s)
+
+        assert next_record_arrives(cluster.bootstrap, PATIENCE_S)
+        preferred = cluster.partition(TOPIC).replica_nodes[0]
+        node = cluster.nodes[preferred]
+        others = ",".join(other.bootstrap for other in cluster.nodes.values() if other is not node)
+        for fault in (signal.SIGTERM, signal.SIGKILL, signal.SIGSTOP):
+            if fault is signal.SIGSTOP:
+                os.kill(node.pid, fault)
+            else:
+                node.kill() if fault is signal.SIGKILL else node.stop()
+            try:
+                assert next_record_arrives(others), fault.name
+            finally:
+                os.kill(node.pid, signal.SIGCONT) if fault is signal.SIGSTOP else node.start(PATIENCE_S)
+            wait_until("it knows that it lost leadership", lambda: cluster.partition(TOPIC).leader_id != preferred)
+            cluster.wait_in_sync(TOPIC)
+            admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(TOPIC, 0)]).result(PATIENCE_S)
+            wait_until("the preferred replica leads", lambda: cluster.partition(TOPIC).leader_id == preferred)
+            assert next_record_arrives(cluster.bootstrap), f"election after {fault.name}"

@@ -229,6 +229,8 @@ class Reading:
         damage = log.damage
         if damage is not None and self._would_spread(partition, damage, part.fetch_offset):
             return refused(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
+        if partition.closed:  # closing wakes the waiting fetches while the partition can still be looked up
+            return self.elsewhere(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
             early = self._among_replicas(partition, part)
             if early is not None:

@@ -645,3 +645,34 @@ def test_an_old_request_that_comes_late_does_not_set_a_follower_back() -> None:
     assert partition.in_sync.followers[2].end_offset == 0
     ask(None, session_epoch=2, session_id=session)
     assert partition.in_sync.followers[2].end_offset == end
+
+
+@pytest.mark.parametrize("replica_id", [-1, 2], ids=["consumer", "follower"])
+@pytest.mark.parametrize("bytes_min", [1, 1000])
+@pytest.mark.parametrize("new_leader", [3, -1])
+def test_a_waiting_session_is_told_when_the_broker_loses_leadership(
+    replica_id: int, bytes_min: int, new_leader: int
+) -> None:
+    simulation = Simulation(1)
+    simulation.heal()
+    leader, answers = simulation.leader, list[FetchResponse]()
+    state = simulation.controller.state
+    part = fetch_partition(0, leader.log.end_offset, current_leader_epoch=state.leader_epoch)
+
+    def fetch(**more: Any) -> None:
+        request = FetchRequest(replica_state=ReplicaState(replica_id, -1), min_bytes=bytes_min, **more)
+        leader.handle(request, answers.append)
+
+    fetch(session_epoch=0, max_wait_ms=0, topics=[FetchTopic(topic_id=TOPIC_ID, partitions=[part])])
+    session_id = answers.pop().session_id
+    fetch(session_epoch=1, session_id=session_id, max_wait_ms=LONG_MS)
+    assert not answers
+
+    simulation.controller.change(new_leader, state.isr, raise_epoch=True)
+    leader.see(simulation.controller.image())
+    simulation.pass_time(100)
+    leader.turn()
+    fetch(session_epoch=2, session_id=session_id, max_wait_ms=LONG_MS)  # a client that ignores the error
+    waiting, later = (seen(answer).parts for answer in answers)
+    assert waiting[0][1] in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
+    assert later[0][1] in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
