@@ -78,6 +78,7 @@ class Channel(asyncio.BufferedProtocol):
         "_transport",
         "_view",
         "_watch",
+        "_watch_deadline",
         "closed",
         "versions",
     )
@@ -97,7 +98,8 @@ class Channel(asyncio.BufferedProtocol):
         self._view = memoryview(self._buffer)
         self._filled = 0
         self._frame: bytearray | None = None  # a response that is larger than the buffer; `_filled` counts in it
-        self._watch: asyncio.TimerHandle | None = None
+        self._watch: asyncio.Handle | None = None
+        self._watch_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
 
     @property
     def idle(self) -> bool:
@@ -138,7 +140,7 @@ class Channel(asyncio.BufferedProtocol):
         flexible = spoken.flexible_request
         self._write(transport, request_frame(api.key, version, correlation_id, self._client_id, body, flexible))
         self._awaited.append(_Awaited(correlation_id, spoken, then, deadline))
-        if self._watch is None or deadline < self._watch.when():
+        if self._watch is None or deadline < self._watch_deadline:
             self._watch_until(deadline)
 
     def _write(self, transport: asyncio.Transport, frame: bytes) -> None:
@@ -172,6 +174,7 @@ class Channel(asyncio.BufferedProtocol):
     def _watch_until(self, deadline: float) -> None:
         if self._watch is not None:
             self._watch.cancel()
+        self._watch_deadline = deadline
         self._watch = self._loop.call_at(deadline, self._check_deadlines)
 
     def _check_deadlines(self) -> None:

@@ -90,7 +90,8 @@ class _Link:
         self._channel: Channel | None = None
         self._opening: asyncio.Task[None] | None = None
         self._unsent: deque[_Unsent] = deque()
-        self._expiry: asyncio.TimerHandle | None = None
+        self._expiry: asyncio.Handle | None = None
+        self._expiry_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
         self._renew_at = 0.0
         self.used = True  # since `NodeLinks.tick` looked last
 
@@ -105,7 +106,7 @@ class _Link:
             channel.send(request, then, deadline)
             return
         self._unsent.append(_Unsent(request, then, deadline))
-        if self._expiry is None or deadline < self._expiry.when():
+        if self._expiry is None or deadline < self._expiry_deadline:
             self._expire_at(deadline)
         if self._opening is None:
             self._opening = self._loop.create_task(self._open())
@@ -127,6 +128,7 @@ class _Link:
     def _expire_at(self, deadline: float) -> None:
         if self._expiry is not None:
             self._expiry.cancel()
+        self._expiry_deadline = deadline
         self._expiry = self._loop.call_at(deadline, self._expire)
 
     def _expire(self) -> None:

@@ -167,3 +167,16 @@ def test_requests_leave_whole_and_in_order_where_the_other_node_reads_late(rig: 
         assert loop.run_until_complete(run()) == expected
     finally:
         loop.close()
+
+
+def test_requests_whose_deadline_has_passed_time_out_on_uvloop() -> None:
+    async def run() -> list[Outcome]:
+        loop = asyncio.get_running_loop()
+        outcomes: asyncio.Queue[Outcome] = asyncio.Queue()
+        channel = Channel(loop, "test", lambda: None)
+        channel.connection_made(cast(asyncio.BaseTransport, Transport()))
+        for _ in range(2):
+            channel.send_version(SaslAuthenticateRequest(b"x"), VERSION, outcomes.put_nowait, loop.time() - 1)
+        return [await outcomes.get() for _ in range(2)]
+
+    assert uvloop.run(run()) == [LinkFailure.TIMED_OUT] * 2

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import uvloop
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.net.links import Address, LinkFailure, Outcome
@@ -38,7 +39,7 @@ def ask(address: Address, login: Login = PLAINTEXT, *, requests: int = 1, timeou
         await asyncio.sleep(0)
         return heard
 
-    return asyncio.run(run())
+    return uvloop.run(run())
 
 
 def ask_silent(*, hangs_up: bool, timeout_ms: int) -> Outcome:
@@ -156,3 +157,8 @@ def test_a_host_that_cannot_be_one() -> None:
 
 def test_a_login_shows_no_password() -> None:
     assert "secret" not in repr(Login(None, "PLAIN", "alice", "secret"))
+
+
+def test_requests_without_time_left_fail() -> None:
+    outcomes = ask(Address("127.0.0.1", free_port(), "PLAINTEXT"), requests=2, timeout_ms=0)
+    assert [type(outcome) for outcome in outcomes] == [LinkFailure] * 2
