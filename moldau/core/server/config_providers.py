@@ -12,6 +12,7 @@ take the reference itself for the password.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -82,14 +83,14 @@ def _unknown(name: str, class_name: str) -> str | None:
 
 
 def _read(path: Path, allowed: list[Path], pick: Callable[[str], str | None]) -> str | None:
-    """What `pick` finds in a file; nothing outside of what is allowed, `..` included."""
-    resolved = Path(path).absolute()
-    if allowed and (".." in resolved.parts or not any(resolved.is_relative_to(each) for each in allowed)):
+    """What `pick` finds in a file; nothing outside of what is allowed, whether by `..` or by a symbolic link."""
+    resolved = Path(os.path.realpath(path))
+    if allowed and not any(resolved.is_relative_to(os.path.realpath(each)) for each in allowed):
         raise ConfigError(f"{path} is not within allowed.paths")
     try:
         return pick(decode_properties(resolved.read_bytes(), str(path)))
     except FileNotFoundError as error:
-        if str(resolved).startswith(CREDENTIALS):
+        if str(path.absolute()).startswith(CREDENTIALS):
             raise CredentialsAway(f"{path} is there only while its unit runs") from None
         raise ConfigError(f"{path}: {error.strerror}") from None
     except OSError as error:

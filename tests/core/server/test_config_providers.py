@@ -59,3 +59,24 @@ def test_what_is_no_reference_is_text() -> None:
 def test_a_reference_that_cannot_be_followed_is_an_error(text: str, problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
         providers(dir_allowed_paths="/srv, /allowed", env_allowlist_pattern="[PA].*").expanded(text)
+
+
+@pytest.mark.parametrize("reference", ["${{dir:{0}:link}}", "${{dir:{0}/folder:secret}}", "${{file:{0}/link:key}}"])
+def test_a_symbolic_link_out_of_the_allowed_paths_is_rejected(tmp_path: Path, reference: str) -> None:
+    allowed = tmp_path / "allowed"
+    allowed.mkdir()
+    (tmp_path / "secret").write_text("key=outside")
+    (allowed / "link").symlink_to(tmp_path / "secret")
+    (allowed / "folder").symlink_to(tmp_path)
+    with pytest.raises(ConfigError, match=r"not within allowed\.paths"):
+        providers(dir_allowed_paths=str(allowed), file_allowed_paths=str(allowed)).expanded(reference.format(allowed))
+
+
+def test_symbolic_links_within_the_allowed_paths_are_followed(tmp_path: Path) -> None:
+    """Kubernetes mounts a secret as links into a hidden folder, often below /var/run, which is a link itself."""
+    (tmp_path / "run" / "..data").mkdir(parents=True)
+    (tmp_path / "run" / "..data" / "password").write_text("inside")
+    (tmp_path / "run" / "password").symlink_to("..data/password")
+    mount = tmp_path / "var-run"
+    mount.symlink_to("run")
+    assert providers(dir_allowed_paths=str(mount)).expanded(f"${{dir:{mount}:password}}") == "inside"
