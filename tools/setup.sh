@@ -97,7 +97,7 @@ fi
 [ "$what" = run ] && exit 0
 
 # Commands the tests and benchmarks use, and the packages they come in.
-for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven strace:strace logrotate:logrotate chromium:chromium promtool:prometheus amtool:prometheus-alertmanager; do
+for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven strace:strace logrotate:logrotate pgbouncer:pgbouncer chromium:chromium promtool:prometheus amtool:prometheus-alertmanager; do
     command -v "${pair%%:*}" >/dev/null 2>&1 || apt "${pair##*:}" || say "${pair%%:*} is not to be had here: what needs it will be skipped"
 done
 # Debian keeps the server's programs off the PATH.
