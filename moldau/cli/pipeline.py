@@ -300,7 +300,7 @@ def _consumer_settings(group: str, more: Mapping[str, Any]) -> dict[str, Any]:
 def _identity(cluster: Cluster, topic: str) -> tuple[str, str]:
     """(cluster id, topic id) of the topic, which is made if it is not there."""
     try:
-        cluster.create_topic(topic, PARTITIONS, -1, {})
+        cluster.create_replicated_topic(topic, PARTITIONS, -1, {})
     except KafkaException as error:
         if error.args[0].code() != _TOPIC_ALREADY_EXISTS:
             raise

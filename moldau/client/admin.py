@@ -27,7 +27,11 @@ from confluent_kafka.admin import (
 from moldau.client.config import Connection
 from moldau.client.denials import CLUSTER, GROUP, TOPIC, naming
 from moldau.client.errors import NotFound
+from moldau.client.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
 from moldau.client.trouble_watch import TroubleWatch
+from moldau.client.wire import Brokers
+from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 
 T = TypeVar("T")
 
@@ -132,6 +136,7 @@ class Cluster:
     """One cluster's admin side."""
 
     def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._timeout_s = connection.timeout_s
         self._watch = TroubleWatch(connection)
         self._admin = connection.admin({"error_cb": self._watch})
@@ -179,6 +184,32 @@ class Cluster:
         new = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(configs))
         with naming("create", TOPIC, name):
             self._retried(lambda: self._admin.create_topics([new], validate_only=validate_only, **self._limits())[name])
+
+    def create_replicated_topic(
+        self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
+    ) -> None:
+        """Create a topic of our own layers. -1 replicas: three or the cluster's higher default, brokers permitting."""
+        factors = [replication_factor]
+        if replication_factor == BROKER_DEFAULT:
+            factors = factors_to_try(self._default_factor(name))
+        for factor in factors:
+            try:
+                self.create_topic(name, partitions, factor, configs)
+                return
+            except KafkaException as error:
+                if factor == factors[-1] or error.args[0].code() not in FACTOR_REJECTED:
+                    raise
+
+    def _default_factor(self, name: str) -> int:
+        """What a dry run gives the topic, or -1. It needs no right on the cluster, but librdkafka hides its result."""
+        if len(self.description().brokers) <= PREFERRED:
+            return BROKER_DEFAULT
+        request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
+        try:
+            with Brokers(self._connection) as brokers:
+                return brokers.any.ask(request, CreateTopicsResponse).topics[0].replication_factor
+        except MoldauError:  # such as a login that only librdkafka supports; creating the topic reports real failures
+            return BROKER_DEFAULT
 
     def delete_topic(self, name: str) -> None:
         with naming("delete", TOPIC, name):

@@ -57,7 +57,7 @@ class WorkerSettings:
         int,
         -1,
         least=-1,
-        doc="Its replicas, if it is made; -1 is the cluster's way.",
+        doc="Its replicas, if it is created; -1 is three, brokers permitting.",
     )
     commit_ms = Setting(
         "offset.flush.interval.ms", int, 1000, least=1, doc="How often sinks commit, and sources without transactions."
@@ -164,7 +164,11 @@ class SinkSettings(_Common):
         "errors.deadletterqueue.topic.name", str, None, doc="The topic that gets the records that are passed over."
     )
     dead_replicas = Setting(
-        "errors.deadletterqueue.topic.replication.factor", int, -1, least=-1, doc="Its replicas, if it is made."
+        "errors.deadletterqueue.topic.replication.factor",
+        int,
+        -1,
+        least=-1,
+        doc="Its replicas, if it is created; -1 is three, brokers permitting.",
     )
     dead_headers = Setting(
         "errors.deadletterqueue.context.headers.enable", bool, False, doc="Whether headers say what went wrong."

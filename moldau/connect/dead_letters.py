@@ -92,7 +92,7 @@ class DeadLetters:
         try:
             cluster.topics([topic])
         except NotFound:
-            cluster.create_topic(topic, 1, self._settings.dead_replicas, {})
+            cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
         settings = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,

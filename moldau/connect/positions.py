@@ -31,7 +31,7 @@ def make_topic(cluster: Cluster, name: str, partitions: int, replicas: int) -> N
     """See that the topic is there and compacted. Raises ConfigError, KafkaException."""
     if not _exists(cluster, name):
         try:
-            cluster.create_topic(
+            cluster.create_replicated_topic(
                 name, partitions, replicas, {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
             )
         except KafkaException as error:

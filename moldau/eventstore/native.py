@@ -18,11 +18,13 @@ from moldau.client.async_topic import AsyncTopic
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.event_batches import encode_events, read_events
+from moldau.client.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, factors_to_try
 from moldau.client.rights import Right, explanation, missing_rights
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
+    CreatableTopicResult,
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
@@ -80,15 +82,22 @@ class TopicLog:
     async def create(self) -> None:
         """Make the topic, unless it is there. Raises StoreError where the brokers do not check versions."""
         name = self._topic.name
-        wanted = CreatableTopic(name, self.partitions, -1)
-        wanted.configs = [CreatableTopicConfig(key, value) for key, value in CONDITIONS.items()]
-        answer = await self._topic.ask_controller(CreateTopicsRequest([wanted], 30_000), CreateTopicsResponse)
-        (made,) = answer.topics
+        dry_run = await self._request_topic(BROKER_DEFAULT, validate_only=True)
+        for factor in factors_to_try(dry_run.replication_factor):
+            made = await self._request_topic(factor, validate_only=False)
+            if made.error_code not in FACTOR_REJECTED:
+                break
         if made.error_code == ErrorCode.INVALID_CONFIG and CONDITION in (made.error_message or ""):
             raise StoreError(_needs_moldau(name))
         if made.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
             code = ErrorCode(made.error_code)
             raise KafkaError(code, made.error_message or f"topic {name}: {code.name}")
+
+    async def _request_topic(self, replication_factor: int, *, validate_only: bool) -> CreatableTopicResult:
+        wanted = CreatableTopic(self._topic.name, self.partitions, replication_factor)
+        wanted.configs = [CreatableTopicConfig(key, value) for key, value in CONDITIONS.items()]
+        request = CreateTopicsRequest([wanted], 30_000, validate_only)
+        return (await self._topic.ask_controller(request, CreateTopicsResponse)).topics[0]
 
     async def _check_condition(self) -> None:
         name = self._topic.name

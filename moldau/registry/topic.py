@@ -19,7 +19,6 @@ from moldau.registry.state import State
 
 logger = logging.getLogger("moldau.registry")
 
-REPLICAS = 3
 RETRY_S = 1.0
 MAX_WAIT_MS = 1000  # for records that come; how long a stop may take
 
@@ -41,9 +40,8 @@ def make_topic(connection: Connection, name: str) -> None:
     try:
         (topic,) = cluster.topics([name])
     except NotFound:
-        replicas = min(REPLICAS, len(cluster.description().brokers))
         try:
-            cluster.create_topic(name, 1, replicas, {"cleanup.policy": "compact"})
+            cluster.create_replicated_topic(name, 1, -1, {"cleanup.policy": "compact"})
         except KafkaException as error:
             if error.args[0].name() != "TOPIC_ALREADY_EXISTS":  # another registry was faster
                 raise

@@ -104,7 +104,7 @@ def _exists(cluster: Cluster, topic: str) -> bool:
 
 def _made(cluster: Cluster, topic: str, partitions: int, configs: dict[str, str]) -> int:
     try:
-        cluster.create_topic(topic, partitions, -1, configs)
+        cluster.create_replicated_topic(topic, partitions, -1, configs)
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
             raise

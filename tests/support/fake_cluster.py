@@ -50,6 +50,9 @@ class FakeCluster:
         if not validate_only:
             self.held[name] = a_topic(name, max(1, partitions))
 
+    def create_replicated_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
+        self.create_topic(name, partitions, replicas, configs)
+
     def delete_topic(self, name: str) -> None:
         self.orders.append(("delete", name))
         del self.held[name]

@@ -150,6 +150,6 @@ class Ledger:
         try:
             self._cluster.topics([self.topic])
         except NotFound:
-            self._cluster.create_topic(self.topic, 1, -1, {"cleanup.policy": "compact"})
+            self._cluster.create_replicated_topic(self.topic, 1, -1, {"cleanup.policy": "compact"})
             self._cluster.new_topics([self.topic])
         self._there = True

@@ -1,0 +1,19 @@
+"""The replication factor of the topics that our own layers create: offsets, state, events, schemas, dead letters.
+
+Kafka's default is one replica, so losing one disk would lose such a topic. The factors are tried in turn, because only
+the controller knows how many brokers can take a replica: clients are not told of fenced or cordoned ones.
+"""
+
+from __future__ import annotations
+
+from moldau.core.base.errors import ErrorCode
+
+PREFERRED = 3
+BROKER_DEFAULT = -1
+# The errors with which a cluster rejects one factor, and may accept another.
+FACTOR_REJECTED = frozenset({ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.POLICY_VIOLATION})
+
+
+def factors_to_try(default: int) -> list[int]:
+    """Best first. `default` is the cluster's `default.replication.factor`, or -1 if it is not known."""
+    return [*range(max(PREFERRED, default), 0, -1), BROKER_DEFAULT]
