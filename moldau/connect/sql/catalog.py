@@ -72,6 +72,12 @@ SELECT CASE WHEN indexprs IS NULL AND indpred IS NULL THEN ARRAY(
     WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
 ) END FROM pg_index WHERE indisunique AND indrelid IN (SELECT oid FROM family)
 """
+# An index of a table says nothing about the rows of its inheritance children.
+_IS_UNIQUE = """
+SELECT FROM pg_index JOIN pg_class ON oid = indrelid JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
+WHERE indrelid = to_regclass(%s) AND attname = %s AND indisunique AND indisvalid AND indnkeyatts = 1
+AND indpred IS NULL AND (relkind = 'p' OR NOT relhassubclass)
+"""
 _COLUMNS = """
 WITH RECURSIVE types(number, type, modifier, is_array, in_domain, depth) AS (
     SELECT attnum, atttypid, atttypmod, false, false, 0 FROM pg_attribute
@@ -129,6 +135,11 @@ def shape(connection: Connection, table: str) -> object:
 def writers(connection: Connection, table: str, counting: str | None) -> frozenset[str]:
     """The running transactions that write to a table, or have taken a number for its column `counting`."""
     return frozenset(row[0] for row in connection.execute(_WRITERS, {"table": table, "column": counting}))
+
+
+def is_unique(connection: Connection, table: str, column: str) -> bool:
+    """Whether no two rows that a query of the table finds can have the same value in a column."""
+    return bool(connection.execute(_IS_UNIQUE, (table, column)).fetchall())
 
 
 def describe(connection: Connection, table: str) -> tuple[Traits, dict[str, BaseType]]:

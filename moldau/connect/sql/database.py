@@ -123,9 +123,15 @@ class Database(ABC):
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:
-        """A part of a transaction, which an exception rolls back."""
-        with self.connection.begin_nested():
+        """A part of a transaction, which a rejected row rolls back."""
+        self.execute("SAVEPOINT moldau_part")  # by the driver: SQLAlchemy's own takes several times as long
+        try:
             yield
+        except self.refusals:
+            self.execute("ROLLBACK TO moldau_part")
+            self.execute("RELEASE moldau_part")
+            raise
+        self.execute("RELEASE moldau_part")
 
     @abstractmethod
     def interrupt(self) -> None:

@@ -214,7 +214,7 @@ class PostgreSQL(Database):
         return field(column, values)
 
     def is_unique(self, table: Table, column: str) -> bool:
-        return not table.traits.is_view and frozenset([column]) in table.traits.unique
+        return catalog.is_unique(self.driver, self.quote(table.name), column)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
         # Asked of the planner, which knows the tables behind a view too. It would not take an index of a small table.

@@ -21,6 +21,7 @@ from moldau.connect.sql.database import Column, Database, Rows, Table, TableName
 from moldau.connect.sql.fields import loose_field
 from moldau.connect.sql.values import Kind, text_of
 
+_BUSY_MS, _BUSY_STEP_MS = 30_000, 250
 _EXACT_DIGITS = 15  # of a number in a column for numbers
 
 
@@ -33,12 +34,11 @@ class SQLite(Database):
             # Autocommit for the driver: SQLAlchemy begins transactions, so that changes of tables are in them too.
             # Only a sink makes the file: for a source it is a wrong path.
             path = Path(address.path).absolute().as_uri() + ("" if writes else "?mode=rw")
-            return sqlite3.connect(path, timeout=30, isolation_level=None, uri=True)
+            return sqlite3.connect(path, timeout=_BUSY_MS / 1000, isolation_level=None, uri=True)
 
         engine = sa.create_engine("sqlite://", creator=connect, poolclass=sa.NullPool)
-        # A transaction that reads first and writes later fails if another one wrote in between.
-        begin = "BEGIN IMMEDIATE" if writes else "BEGIN"
-        event.listen(engine, "begin", lambda connection: connection.exec_driver_sql(begin))
+        self._is_interrupted = False
+        event.listen(engine, "begin", lambda _: self._begin_writing() if writes else self._driver.execute("BEGIN"))
         try:
             super().__init__(engine)
         except sa.exc.OperationalError as error:
@@ -47,7 +47,25 @@ class SQLite(Database):
     has_schemas = False
     has_late_rows = False  # there is one writer at a time
 
+    def _begin_writing(self) -> None:
+        """Take the write lock at once: a transaction that reads first fails if another one writes in between.
+
+        SQLite's own wait for a lock cannot be interrupted, so this waits in steps.
+        """
+        self._driver.execute(f"PRAGMA busy_timeout = {_BUSY_STEP_MS}")
+        try:
+            for steps_left in reversed(range(_BUSY_MS // _BUSY_STEP_MS)):
+                try:
+                    self._driver.execute("BEGIN IMMEDIATE")
+                    return
+                except sqlite3.OperationalError as error:
+                    if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or self._is_interrupted or not steps_left:
+                        raise
+        finally:
+            self._driver.execute(f"PRAGMA busy_timeout = {_BUSY_MS}")
+
     def interrupt(self) -> None:
+        self._is_interrupted = True
         with suppress(sqlite3.ProgrammingError):  # it is closed
             self._driver.interrupt()
 

@@ -51,6 +51,14 @@ def test_repeated_numbers_across_batches(target: Target, more: dict[str, str]) -
         assert _read(target.url, more | {"batch.max.rows": size}) == list(range(30))
 
 
+def test_numbers_that_repeat_in_a_child_table(postgresql: Target) -> None:
+    postgresql.sql(
+        """CREATE TABLE t (id int, n int PRIMARY KEY); CREATE TABLE child () INHERITS (t);
+        INSERT INTO t VALUES (1, 1); INSERT INTO child VALUES (2, 1)"""
+    )
+    assert _read(postgresql.url, BY_NUMBER | {"batch.max.rows": "1", "table.whitelist": "t"}) == [1, 2]
+
+
 def test_a_row_that_gets_the_last_number_later(target: Target) -> None:
     target.sql("CREATE TABLE t (id int, n int)")
     target.sql("INSERT INTO t VALUES (1, 1), (2, 2)")

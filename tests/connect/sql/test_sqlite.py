@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -76,3 +78,14 @@ def test_digits_that_sqlite_would_lose_are_refused(database: SQLite) -> None:
         assert table is not None
         with pytest.raises(ValueError, match="make its column one of TEXT"):
             database.insert(table, ["decimal"], [(Decimal("1234567890.1234567"),)])
+
+
+def test_an_interrupt_ends_the_wait_for_a_lock(database: SQLite, tmp_path: Path) -> None:
+    statements: list[str] = []
+    database.driver.set_trace_callback(statements.append)
+    with closing(sqlite3.connect(tmp_path / "a.db")) as other:
+        other.execute("BEGIN IMMEDIATE")
+        database.interrupt()
+        with pytest.raises(Exception, match="locked"), database.transaction():
+            pass
+    assert statements.count("BEGIN IMMEDIATE") == 1
