@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection
 
+from confluent_kafka import KafkaException
+
 from moldau.client.admin import Cluster
 from moldau.client.errors import NotFound, Unreachable
 from moldau.core.base.errors import MoldauError
@@ -37,8 +39,8 @@ class TopicIds:
             return
         try:
             found = self._cluster.topics(list(self.ids))
-        except (NotFound, Unreachable):
-            found = []  # the consumer handles both, and no records of a new topic come meanwhile
+        except (NotFound, Unreachable, KafkaException):
+            found = []  # the consumer handles these; failing the task would make it repeat records
         self._due_s = self._clock() + _CHECK_S
         for topic in found:
             if topic.id not in (self.ids[topic.name], _NO_ID):
