@@ -88,6 +88,7 @@ class _Flight(NamedTuple):
     awaited: Awaited
     positions: dict[Key, int]
     names: dict[bytes, str]
+    sent_ms: int
 
 
 class BulkReader:
@@ -120,6 +121,8 @@ class BulkReader:
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
         self.problem = ""
+        # When the last fetch of a partition was sent, if it was at the high watermark and brought nothing.
+        self.empty_at_ms: dict[Key, int] = {}
 
     def __enter__(self) -> BulkReader:
         return self
@@ -142,12 +145,14 @@ class BulkReader:
         self._positions.update(positions)
         for key in positions:
             self._ends.pop(key, None)
+            self.empty_at_ms.pop(key, None)
 
     def forget(self, keys: Iterable[Key]) -> None:
         """Read these partitions no more."""
         for key in list(keys):
             self._positions.pop(key, None)
             self._ends.pop(key, None)
+            self.empty_at_ms.pop(key, None)
 
     def keep_behind(self, ends: Mapping[Key, int]) -> bool:
         """Forget the partitions that were read up to `ends`; whether others are left."""
@@ -246,7 +251,7 @@ class BulkReader:
                 raise
             positions = {key: self._positions[key] for key, _ in partitions}
             names = {leader.topic_id: topic for (topic, _), leader in partitions}
-            self._flights[address] = _Flight(link, awaited, positions, names)
+            self._flights[address] = _Flight(link, awaited, positions, names, time.time_ns() // 1_000_000)
 
     def _look_up(self) -> None:
         topics = {topic for topic, _ in self._positions}
@@ -317,6 +322,10 @@ class BulkReader:
             raise OffsetOutOfRange(key, position)
         checked(data.error_code, f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
+        if not data.records and position >= data.high_watermark:
+            self.empty_at_ms[key] = flight.sent_ms
+        else:
+            self.empty_at_ms.pop(key, None)
         if not data.records:
             return None
         batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]

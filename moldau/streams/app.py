@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from moldau.streams.errors import need_engine
 from moldau.streams.plan import Plan
 from moldau.streams.schema import Kind, value_type
-from moldau.streams.topology import Source, Step, Stream, TableSource, _checked_name
+from moldau.streams.topology import AHEAD, IDLE, Source, Step, Stream, TableSource, _checked_name
+from moldau.streams.windows import milliseconds
 
 if TYPE_CHECKING:
     from moldau.streams.engine import Engine
@@ -43,16 +45,21 @@ class App:
         errors: str = "stop",
         dead_letters: str | None = None,
         partitioned_by_key: bool = False,
+        idle: timedelta | None = IDLE,
+        ahead: timedelta = AHEAD,
     ) -> Stream:
         """The records of a topic.
 
         `value`: their type, a msgspec.Struct for JSON, or str, bytes, int, float. `timestamp`: the field with their
-        time in milliseconds since 1970; without it, the record's own. `errors`: a value that cannot be decoded stops
+        time in milliseconds since 1970; without it, the record's own. `errors`: a record that cannot be processed stops
         the program ("stop"), or is passed over and counted ("skip"). `dead_letters`: a topic that gets such records as
         they are, with the reason in their headers; then the program goes on.
 
         `partitioned_by_key`: each record is in the partition that Kafka's Java clients choose for its key. Then a join
         by that key need not move it.
+
+        `idle`: a partition that brings nothing for so long holds no window open; None means never. `ahead`: windows
+        leave out a record that is further ahead of the clock.
         """
         found = value_type(value)
         if timestamp is not None and not (found.is_struct and found.schema.get(timestamp) is Kind.INT):
@@ -61,7 +68,9 @@ class App:
             raise ValueError(f"errors is {' or '.join(map(repr, ERRORS))}, not {errors!r}")
         if dead_letters is not None:
             _checked_name(dead_letters, "a topic")
-        root = Step(Source(_checked_name(topic, "a topic"), timestamp, errors, dead_letters, partitioned_by_key), found)
+        times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
+        source = Source(_checked_name(topic, "a topic"), timestamp, errors, dead_letters, partitioned_by_key, *times)
+        root = Step(source, found)
         self._roots.append(root)
         return Stream(root, self._register)
 

@@ -1,7 +1,8 @@
 """A batch of records of one partition on its way through the steps: columns for expressions, rows for functions.
 
-`frame` has a column for each field that an expression needed so far, and four of its own: key, time, the time of the
-stream when the record came, and the record's place in `rows`. Steps select in the frame; rows are only looked up.
+`frame` has a column for each field that an expression needed so far, and five of its own: key, time, the time of the
+stream when the record came, the record's place in `rows`, and the place of the input record that it stems from. Steps
+select in the frame; rows are only looked up.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+import numpy as np
 import polars as pl
 
 from moldau.streams.columns import DTYPES
@@ -18,7 +20,8 @@ KEY = "\0key"
 TIME = "\0time"
 STREAM_TIME = "\0stream_time"
 ROW = "\0row"
-OWN = (KEY, TIME, STREAM_TIME, ROW)
+ORIGIN = "\0origin"
+OWN = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
 
 
 class Batch:
@@ -59,9 +62,17 @@ class Batch:
             self.frame = self.frame.with_columns(_column(name, values, self.value) for name in missing)
         return self.frame
 
+    def copied(self) -> Batch:
+        """The same records with values of their own, which a user's function may change."""
+        return Batch(self.frame.with_columns(numbered(ROW, len(self))), self.value, self.value.copies(self.selected()))
+
     def having(self, frame: pl.DataFrame) -> Batch:
         """The same rows, of which `frame` is a selection."""
         return Batch(frame, self.value, self._rows)
+
+
+def numbered(name: str, count: int) -> pl.Series:
+    return pl.Series(name, np.arange(count, dtype=np.uint32))
 
 
 def _column(name: str, values: Sequence[Any], value: ValueType) -> pl.Series:

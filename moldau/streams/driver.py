@@ -15,9 +15,10 @@ from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.app import App
 from moldau.streams.engine import Engine
 from moldau.streams.records import from_lists
+from moldau.streams.rejections import Headers, Written
 from moldau.streams.snapshot import Saved
 from moldau.streams.stored import Log
-from moldau.streams.tables import Headers, Written
+from moldau.streams.stream_time import Clock, Follows
 from moldau.streams.windows import milliseconds
 
 
@@ -34,12 +35,18 @@ class Record(NamedTuple):
 
 
 class TestDriver:
-    """`partitions`: how many each topic has. `now_ms`: where the clock begins."""
+    """`partitions`: how many each topic has. `now_ms`: where the clock begins.
+
+    Records may run ahead of the clock without `advance`: any distance if `now_ms` is not given, else in steps of up to
+    the stream's `ahead`. Without `now_ms`, a partition without records is idle at once. With `strict_clock` both are
+    treated as on a cluster.
+    """
 
     __test__ = False  # no test of pytest's
 
-    def __init__(self, app: App, *, partitions: int = 1, now_ms: int = 1_700_000_000_000) -> None:
-        self.now_ms = now_ms
+    def __init__(self, app: App, *, partitions: int = 1, now_ms: int | None = None, strict_clock: bool = False) -> None:
+        self.now_ms = 1_700_000_000_000 if now_ms is None else now_ms
+        self._clock = Clock(follows=Follows.NONE if strict_clock else Follows.ALL if now_ms is None else Follows.NEAR)
         self._plan = app.plan()
         app.attach(lambda: self._engine)
         self._partitions = partitions
@@ -75,11 +82,15 @@ class TestDriver:
     def advance(self, time: timedelta) -> None:
         """Let time pass while no record comes."""
         self.run()
-        self.now_ms += milliseconds(time, "time")
+        passed_ms = milliseconds(time, "time")
+        self.now_ms += passed_ms
+        if self._clock.followed_ms > 0:
+            self._clock.followed_ms += passed_ms
         self.run()
 
     def run(self) -> None:
         """Work until nothing is left to do."""
+        self._clock.now_ms = self.now_ms
         while True:
             worked = False
             for (topic, partition), position in list(self._positions.items()):
@@ -118,7 +129,7 @@ class TestDriver:
 
     def _start(self) -> None:
         inputs = self._plan.inputs
-        self._engine = Engine(self._plan, dict.fromkeys(inputs, self._partitions), self._write)
+        self._engine = Engine(self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock)
         for topic in inputs:
             for partition in range(self._partitions):
                 logs = {name: self._kept(name, partition) for name in self._engine.logs(topic)}

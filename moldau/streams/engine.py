@@ -11,25 +11,41 @@ from collections.abc import Mapping
 
 import polars as pl
 
+from moldau.streams.batch import KEY
+from moldau.streams.formats import ValueFormat
 from moldau.streams.joining import LOOKUP_SHAPE, Joining, Lookup
 from moldau.streams.moving import Carried, Parts, TableCopy
 from moldau.streams.partials import Aggregator
 from moldau.streams.plan import JoinPlan, Plan, TablePlan
 from moldau.streams.records import Records
+from moldau.streams.rejections import Headers, Original, Policy, Rejections, Write
 from moldau.streams.steps import Runner, result_batch
 from moldau.streams.stored import Log
-from moldau.streams.tables import Table, Write
-from moldau.streams.tasks import Flow, JoinTask, LookupTask, MergeTask, SourceTask, Task
+from moldau.streams.stream_time import UNKNOWN, Clock, StreamTime
+from moldau.streams.tables import Table
+from moldau.streams.tasks import Flow, JoinTask, LookupTask, MergeTask, SourceTask, StreamReader, Task
 from moldau.streams.topology import Aggregation, Step, steps
 
 Partition = tuple[str, int]
 Logs = Mapping[str, Log]
 
+REVISION = "moldau.revision"
+
 
 class Engine:
-    """See the module. `partitions`: how many each topic of the plan has."""
+    """See the module. `partitions`: how many each topic of the plan has. The caller keeps `clock` current."""
 
-    def __init__(self, plan: Plan, partitions: Mapping[str, int], write: Write) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        partitions: Mapping[str, int],
+        write: Write,
+        clock: Clock | None = None,
+        topic_ids: Mapping[str, str] | None = None,
+    ) -> None:
+        self.clock = clock or Clock()
+        self.topic_ids = topic_ids or {}
+        self._warned: set[str] = set()
         self.plan = plan
         self.write = write
         self.dropped: Counter[str] = Counter()
@@ -83,7 +99,7 @@ class Engine:
         """
         if topic in self._merges:
             table = self._table(self._merges[topic], partition)
-            table.restore(logs[self._merges[topic].changelog], None)
+            table.restore(logs[self._merges[topic].changelog], UNKNOWN)
             self._tasks[topic, partition] = MergeTask(table)
         elif topic in self._sides:
             lookups = [self._lookup(join, partition) for join in self._sides[topic]]
@@ -92,9 +108,9 @@ class Engine:
             self._tasks[topic, partition] = LookupTask(lookups)
         elif topic in self._joins:
             join = self._joins[topic]
-            flow = self._flow(join.step, topic, partition, int(times) if times else None, logs)
+            flow = self._flow(join.step, topic, partition, int(times) if times else UNKNOWN, logs)
             joining = Joining(join, self._lookup(join, partition))
-            self._tasks[topic, partition] = JoinTask((topic, partition), joining, flow, _before(join), times)
+            self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _before(join), times)
         else:
             self._tasks[topic, partition] = self._source(topic, partition, times, logs)
 
@@ -112,8 +128,8 @@ class Engine:
         self.fed[topic] += len(records)
         self._tasks[topic, partition].feed(records)
 
-    def wait(self, topic: str, partition: int, now_ms: int) -> None:
-        """A partition has nothing to be read."""
+    def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
+        """A partition was read to its end. `now_ms`: when a fetch at its high watermark last brought nothing."""
         self._tasks[topic, partition].wait(now_ms)
 
     def commit(self, now_ms: int) -> None:
@@ -127,25 +143,28 @@ class Engine:
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
         known = times.split(",")
-        flows = []
+        streams = []
         for index, root in enumerate(self.plan.sources.get(topic, [])):
-            time = int(known[index]) if index < len(known) and known[index] else None
-            flows.append(self._flow(root, topic, partition, time, logs))
+            time = StreamTime(self.plan.stream_of(root), self.clock, known[index] if index < len(known) else "")
+            flow = self._flow(root, topic, partition, time.shown, logs)
+            streams.append(StreamReader((topic, partition), flow, time, self._warned))
         place = (partition, self.partitions[topic])
         copies = [
             TableCopy(join, place, self.partitions[join.table], self.write, self._drop)
             for join in self.plan.table_sources.get(topic, [])
         ]
-        return SourceTask((topic, partition), flows, times, copies, self.dropped, self.write)
+        return SourceTask(streams, copies)
 
-    def _flow(self, root: Step, topic: str, partition: int, time: int | None, logs: Logs) -> Flow:
-        flow = Flow(root, self.write, self.dropped)
+    def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Flow:
+        flow = Flow(root, self.write, self._policy(root))
         place = (partition, self.partitions[topic])
         for plan in self.plan.tables.values():
             if plan.root is not root:
                 continue
             if plan.repartition:
-                flow.attach(plan.step, Parts(plan, place, self.partitions[plan.repartition], self.write))
+                separate = plan.what.reduces and flow.policy.source.tolerant
+                targets = self.partitions[plan.repartition]
+                flow.attach(plan.step, Parts(plan, place, targets, self.write, separate=separate))
             else:
                 table = self._table(plan, partition)
                 table.restore(logs[plan.changelog], time)
@@ -156,7 +175,7 @@ class Engine:
             elif join.root is root:
                 behind = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, Aggregation)]
                 targets = self.partitions[join.repartition]
-                flow.attach(join.step, Carried(join, place, targets, self.write, behind, self._drop))
+                flow.attach(join.step, Carried(join, place, targets, self.write, behind))
         return flow
 
     def _lookup(self, join: JoinPlan, partition: int) -> Lookup:
@@ -167,14 +186,27 @@ class Engine:
 
     def _table(self, plan: TablePlan, partition: int) -> Table:
         runner = Runner(self.write, _no_aggregation)
+        policy = self._policy(plan.root)
         table: Table
 
-        def results(frame: pl.DataFrame) -> None:
-            runner.run(plan.step, result_batch(frame, plan.step, table.now_ms))
+        def results(frame: pl.DataFrame, revision: int) -> None:
+            batch = result_batch(frame, plan.step, table.now_ms)
 
-        table = Table(Aggregator(plan.what), plan.changelog, partition, self.write, results, self.dropped)
+            def original(at: int) -> Original:
+                value = ValueFormat(batch.value).encode(batch.rows[at])
+                return Original(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
+
+            headers: Headers | None = [(REVISION, str(revision).encode())] if revision else None
+            runner.run(plan.step, batch, Rejections(policy, len(batch), original), headers)
+
+        topics = (policy.source.topic, plan.repartition)
+        inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}
+        table = Table(Aggregator(plan.what), (plan.changelog, partition), self.write, results, policy, inputs)
         self.tables[plan.what.name, partition] = table
         return table
+
+    def _policy(self, root: Step) -> Policy:
+        return Policy(self.plan.stream_of(root), self.write, self.dropped, self.clock)
 
     def _drop(self, reason: str, number: int) -> None:
         self.dropped[reason] += number
@@ -185,5 +217,5 @@ def _before(join: JoinPlan) -> Step:
     return next(step for _, step in steps([join.root]) if join.step in step.next)
 
 
-def _no_aggregation(_step: Step, _batch: object) -> None:
+def _no_aggregation(_step: Step, _batch: object, _rejections: object) -> None:
     raise AssertionError("a table's results are not grouped again")

@@ -48,5 +48,19 @@ def need_engine() -> None:
         raise MissingExtra("to run, stream programs need polars and numpy: pip install 'moldau[streams]'")
 
 
+class TopicRecreated(MoldauError):
+    """A topic is not the one that the committed offsets and the state belong to."""
+
+    def __init__(self, topic: str) -> None:
+        super().__init__(
+            f"topic {topic} was deleted and created again, so the program's state and offsets no longer fit. "
+            "Start from the beginning with `moldau streams reset PACKAGE:APP`"
+        )
+
+
+class Unwritable(MoldauError):
+    """A record that the broker will never accept."""
+
+
 class WriteFailed(Exception):
     """The cluster did not take a record. Nothing is wrong with the program: it goes on from what was committed."""

@@ -5,6 +5,8 @@ A batch is decoded in one call where each value stands on one line; else one by 
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -13,6 +15,10 @@ import msgspec
 from moldau.streams.schema import Kind, ValueType
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
+
+# JSON has no numbers for these floats. They are written as the strings that Jackson and Protobuf's JSON use.
+_NOT_FINITE = re.compile(rb'"(NaN|-?Infinity)"')
+_NOT_FINITE_MSGPACK = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 
 
 class Broken(Exception):
@@ -29,6 +35,7 @@ class ValueFormat:
     def __init__(self, value: ValueType) -> None:
         self._plain = _PLAIN.get(value.type)
         self._json = msgspec.json.Decoder(value.type)
+        self._lax = msgspec.json.Decoder(value.type, strict=False)
         self._is_text = value.type is str
 
     def decode_lines(self, lines: Any, count: int) -> list[Any] | None:
@@ -37,7 +44,7 @@ class ValueFormat:
             return None
         try:
             found: list[Any] = self._json.decode_lines(lines)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except Exception:  # noqa: BLE001 - __post_init__ may raise anything
             return None
         return found if len(found) == count else None
 
@@ -66,28 +73,58 @@ class ValueFormat:
         return rows, broken
 
     def _each(self, values: Sequence[bytes]) -> Iterator[Any]:
-        decode = self._plain or self._json.decode
+        decode = self._plain or self._decode
         for index, value in enumerate(values):
             try:
                 found = decode(value)
-            except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            except Exception as error:  # noqa: BLE001 - __post_init__ may raise anything
                 found = Broken(index, str(error))
             yield found
 
+    def _decode(self, value: bytes) -> Any:
+        try:
+            return self._json.decode(value)
+        except msgspec.ValidationError:
+            if not _NOT_FINITE.search(value):
+                raise
+            return self._lax.decode(value)
+
     def encode(self, value: Any) -> bytes:
         if self._plain is None:
-            return msgspec.json.encode(value)
+            return to_json(value)
         return value.encode() if self._is_text else bytes(value)
+
+
+def to_json(value: Any) -> bytes:
+    """JSON in which NaN and the infinities do not become null."""
+    found = msgspec.json.encode(value)
+    if b"null" not in found:
+        return found
+    try:
+        if not _NOT_FINITE_MSGPACK.search(msgspec.msgpack.encode(value)):  # far cheaper than a walk in Python
+            return found
+    except OverflowError:
+        pass  # an integer beyond 64 bits
+    return msgspec.json.encode(named_floats(msgspec.to_builtins(value)))
+
+
+def named_floats(value: Any) -> Any:
+    """Builtin values with NaN and the infinities as strings."""
+    if isinstance(value, float) and not math.isfinite(value):
+        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    if isinstance(value, dict):
+        return {key: named_floats(each) for key, each in value.items()}
+    return [named_floats(each) for each in value] if isinstance(value, list | tuple) else value
 
 
 def key_of(values: Sequence[Any]) -> bytes:
     """The record key of a group: a text as it is, anything else as JSON."""
     if len(values) > 1:
-        return msgspec.json.encode(values)
+        return to_json(values)
     (value,) = values
     if isinstance(value, bytes):
         return value
-    return value.encode() if isinstance(value, str) else msgspec.json.encode(value)
+    return value.encode() if isinstance(value, str) else to_json(value)
 
 
 _TYPES: dict[Kind, Any] = {Kind.INT: int, Kind.FLOAT: float, Kind.STR: str, Kind.BOOL: bool, Kind.BYTES: bytes}

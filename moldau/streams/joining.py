@@ -5,20 +5,19 @@ Never here: how both came into this partition (`moving.py`).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Any
 
 import msgspec
-import numpy as np
 import polars as pl
 
-from moldau.streams.batch import KEY, ROW, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, OWN, ROW, Batch, numbered
 from moldau.streams.formats import Broken, ValueFormat
 from moldau.streams.plan import JoinPlan
-from moldau.streams.records import Records
+from moldau.streams.rejections import NULL_KEY, UNMATCHED, Rejections
 from moldau.streams.snapshot import Snapshot
-from moldau.streams.stored import Log, decode_carried, marked_read, read_mark
+from moldau.streams.stored import Log, marked_read, read_mark
 
 LOOKUP_SHAPE = "values by key"
 _DECODED_MAX = 1 << 17
@@ -30,6 +29,7 @@ class Lookup:
 
     def __init__(self, plan: JoinPlan) -> None:
         self._format = ValueFormat(plan.what.table.value)
+        self._is_nested = plan.what.table.value.is_nested
         self._values: dict[bytes, bytes] = {}
         self._decoded: dict[bytes, Any] = {}  # those that were looked up
         self.offset = 0  # up to where the table's topic was read
@@ -78,7 +78,8 @@ class Lookup:
             (found,) = self._format.decode([value])
             if len(self._decoded) >= _DECODED_MAX:
                 self._decoded.clear()
-            self._decoded[key] = found
+            if not self._is_nested:  # else joined records would share what a function may change
+                self._decoded[key] = found
         return found
 
 
@@ -96,32 +97,28 @@ class Joining:
         self._row = plan.step.value
         self._missing = (None,) * len(plan.what.table.value.schema)
 
-    def join(self, records: Records, left: ValueFormat) -> Batch | None:
-        """Records with what the table holds for their keys, without those that have no match. Raises Broken."""
-        carried = [decode_carried(value or b"") for value in records.values]
-        frame = pl.DataFrame(
-            {
-                KEY: records.keys,
-                TIME: records.timestamps,
-                STREAM_TIME: np.asarray([time for time, _ in carried], np.int64),
-            }
-        )
-        return self.matched(frame, left.decode([value for _, value in carried]))
-
-    def matched(self, frame: pl.DataFrame, values: Sequence[Any]) -> Batch | None:
-        """The same for the columns of a batch and its values. Records without a key match nothing."""
+    def matched(self, batch: Batch, rejections: Rejections) -> Batch:
+        """The records with what the table holds for their keys. Records without a key match nothing."""
         rows, places = [], []
-        for place, (key, value) in enumerate(zip(frame[KEY].to_list(), values, strict=True)):
+        left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
+        origins = batch.frame[ORIGIN].to_list()
+        for place, (key, value) in enumerate(zip(batch.frame[KEY].to_list(), batch.selected(), strict=True)):
             try:
-                match = self._lookup.get(key)
+                match = None if key is None else self._lookup.get(key)
             except Broken as broken:
                 name = self._plan.what.table.topic
-                raise Broken(place, f"the value of {key!r} in table {name}: {broken}") from None
-            if match is not None or self._plan.what.keeps_unmatched:
-                other = self._missing if match is None else msgspec.structs.astuple(match)
+                rejections.fail(origins[place], Broken(place, f"the value of {key!r} in table {name}: {broken}"))
+                continue
+            if match is None and not self._plan.what.keeps_unmatched:
+                left_out[NULL_KEY if key is None else UNMATCHED].append(origins[place])
+                continue
+            other = self._missing if match is None else msgspec.structs.astuple(match)
+            try:
                 rows.append(self._row.type(*msgspec.structs.astuple(value), *other))
-                places.append(place)
-        if not rows:
-            return None
-        numbers = pl.Series(ROW, np.arange(len(rows), dtype=np.uint32))
-        return Batch(frame.select(KEY, TIME, STREAM_TIME)[places].with_columns(numbers), self._row, rows)
+            except TypeError as error:  # a user's function returned another type than it declared
+                rejections.fail(origins[place], error)
+                continue
+            places.append(place)
+        for reason, found in left_out.items():
+            rejections.count(reason, found)
+        return Batch(batch.frame.select(OWN)[places].with_columns(numbered(ROW, len(rows))), self._row, rows)

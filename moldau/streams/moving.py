@@ -6,19 +6,21 @@ With them goes the time of the source partition, told to every target partition 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 import polars as pl
 
-from moldau.streams.batch import STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, STREAM_TIME, TIME, Batch
 from moldau.streams.columns import to_polars
+from moldau.streams.errors import Unwritable
 from moldau.streams.expressions import fields_of
 from moldau.streams.formats import ValueFormat, key_of
 from moldau.streams.partials import Aggregator
 from moldau.streams.plan import JoinPlan, TablePlan
 from moldau.streams.records import Records
-from moldau.streams.stored import PartsFormat, encode_carried, encode_time, read_mark
-from moldau.streams.stream_time import EMPTY, UNKNOWN
-from moldau.streams.tables import NULL_KEY, Write
+from moldau.streams.rejections import NULL_KEY, Rejections, Write
+from moldau.streams.stored import NO_KEY, CarriedRecord, PartsFormat, encode_carried, encode_time, read_mark
+from moldau.streams.stream_time import Progress
 from moldau.streams.topology import Group
 
 # Who was started anew hears of every source again within this time.
@@ -38,18 +40,18 @@ class Times:
         self._targets = targets
         self._groups = [group for group in groups if group.window is not None]
         self._write = write
-        self._told: object = UNKNOWN
+        self._told: object = None
         self._told_ms = 0
 
-    def tell(self, time: int, now_ms: int) -> None:
-        """Windows wait for a partition until it says a time, or that it has no records."""
-        if not self._groups or time == UNKNOWN:
+    def tell(self, progress: Progress, now_ms: int) -> None:
+        """Windows wait for a partition until it reports a time, or that it is idle."""
+        if not self._groups or (progress == Progress() and self._told is None):
             return
-        closing = None if time == EMPTY else [group.closed_before(time) for group in self._groups]
+        closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
         if closing == self._told and now_ms - self._told_ms < _AGAIN_MS:
             return
         self._told, self._told_ms = closing, now_ms
-        told = encode_time(*self._source, None if time == EMPTY else time)
+        told = encode_time(*self._source, progress)
         for target in range(self._targets):
             self._write(self._topic, None, told, None, target)
 
@@ -57,7 +59,8 @@ class Times:
 class Parts:
     """An aggregation whose groups move."""
 
-    def __init__(self, plan: TablePlan, source: tuple[int, int], targets: int, write: Write) -> None:
+    def __init__(self, plan: TablePlan, source: tuple[int, int], targets: int, write: Write, *, separate: bool) -> None:
+        self._separate = separate
         self.aggregator = Aggregator(plan.what)
         self._topic = plan.repartition
         self._write = write
@@ -69,12 +72,18 @@ class Parts:
         if parts.height:
             self._new.append(parts)
 
-    def commit(self, time: int, now_ms: int) -> None:
+    def commit(self, progress: Progress, now_ms: int) -> None:
         if self._new:
-            for key, value in self._format.encode(self.aggregator.merge(self._new)):
+            for key, value in self._format.encode(self._merged()):
                 self._write(self._topic, key, value)
             self._new = []
-        self._times.tell(time, now_ms)
+        self._times.tell(progress, now_ms)
+
+    def _merged(self) -> pl.DataFrame:
+        if not self._separate:
+            with suppress(Exception):  # the table meets the error again, and finds the part at fault
+                return self.aggregator.merge(self._new)
+        return pl.concat(self._new)
 
 
 class Carried:
@@ -87,31 +96,47 @@ class Carried:
         targets: int,
         write: Write,
         groups: Iterable[Group],
-        dropped: Dropped,
     ) -> None:
         self._plan = plan
         self._write = write
-        self._dropped = dropped
+        self._partition = source[0] % targets
         self._times = Times(plan.repartition, source, targets, groups, write)
 
-    def add(self, batch: Batch) -> None:
+    def add(self, batch: Batch, rejections: Rejections) -> None:
+        form, without_key = ValueFormat(batch.value), []
+        for keyed in rejections.attempt(batch, self._keyed):
+            rows = keyed.frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows()
+            for (key, time, stream_time, origin), value in zip(rows, keyed.selected(), strict=True):
+                if key is None and not self._plan.what.keeps_unmatched:
+                    without_key.append(origin)
+                    continue
+                try:
+                    data = form.encode(value)
+                except Exception as error:  # noqa: BLE001 - a user's function may have returned anything
+                    rejections.fail(origin, error)
+                    continue
+                _, partition, offset, *_ = rejections.original(origin)
+                carried = encode_carried(CarriedRecord(stream_time, data, time, partition, offset or 0))
+                try:
+                    if key is None:
+                        self._write(self._plan.repartition, NO_KEY, carried, None, self._partition)
+                    else:
+                        self._write(self._plan.repartition, key, carried)
+                except Unwritable as error:
+                    rejections.fail(origin, error)
+        rejections.count(NULL_KEY, without_key)
+
+    def _keyed(self, batch: Batch) -> Batch:
         on = self._plan.what.on
         if on is None:
-            keys = batch.keys()
-        else:
-            frame = batch.with_fields(dict.fromkeys(fields_of(on)))
-            found = frame.select(to_polars(on, batch.value.schema).alias("on"))["on"].to_list()
-            keys = [None if value is None else key_of([value]) for value in found]
-        form = ValueFormat(batch.value)
-        times, stream_times = batch.frame[TIME].to_list(), batch.frame[STREAM_TIME].to_list()
-        for key, value, time, stream_time in zip(keys, batch.selected(), times, stream_times, strict=True):
-            if key is None:
-                self._dropped(NULL_KEY, 1)
-            else:
-                self._write(self._plan.repartition, key, encode_carried(stream_time, form.encode(value)), time)
+            return batch
+        frame = batch.with_fields(dict.fromkeys(fields_of(on)))
+        found = frame.select(to_polars(on, batch.value.schema).alias("on"))["on"].to_list()
+        keys = [None if value is None else key_of([value]) for value in found]
+        return batch.having(frame.with_columns(pl.Series(KEY, keys, dtype=pl.Binary)))
 
-    def commit(self, time: int, now_ms: int) -> None:
-        self._times.tell(time, now_ms)
+    def commit(self, progress: Progress, now_ms: int) -> None:
+        self._times.tell(progress, now_ms)
 
 
 class TableCopy:

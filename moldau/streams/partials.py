@@ -12,18 +12,27 @@ from functools import reduce
 from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.aggregates import Aggregate
-from moldau.streams.batch import KEY, ROW, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, Batch
 from moldau.streams.columns import DTYPES, to_polars
 from moldau.streams.expressions import Column, fields_of
 from moldau.streams.formats import ValueFormat
 from moldau.streams.schema import Kind
+from moldau.streams.stream_time import FUTURE
 from moldau.streams.topology import KEY_FIELD, WINDOW_END, WINDOW_START, Aggregation
 
 WINDOW = "\0window"
 NO_WINDOW = 0
+# Parts on their way to the state also say how many records they hold, and where the first of them was read.
+RECORDS = "\0records"
+PARTITION = "\0partition"
+OFFSET = "\0offset"
+PROVENANCE = (RECORDS, PARTITION, OFFSET)
+
+_NOTHING = np.empty(0, np.uint32)
 
 
 class Part(NamedTuple):
@@ -36,11 +45,12 @@ class Part(NamedTuple):
 
 
 class Partials(NamedTuple):
-    """What one batch gave: a row per group and window, and how many records were not counted."""
+    """What one batch gave: a row per group and window with RECORDS and ORIGIN, and the origins of what is left out."""
 
     frame: pl.DataFrame
-    late: int
-    without_key: int
+    late: npt.NDArray[np.uint32]
+    future: npt.NDArray[np.uint32]
+    without_key: npt.NDArray[np.uint32]
 
 
 class Aggregator:
@@ -54,6 +64,7 @@ class Aggregator:
         self.kinds = [*what.group.kinds.values(), Kind.INT, *(part.kind for part in self.parts)]
         self.columns = [*self.keys, *(part.name for part in self.parts)]
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
+        self.moving_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
         self._format = ValueFormat(what.of)
         exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
         self._fields = list(dict.fromkeys(field for expr in exprs for field in fields_of(expr)))
@@ -76,34 +87,58 @@ class Aggregator:
         return f"{', '.join(f'{name}={each!r}' for name, each in what.aggregates.items())} by ({groups}){window}"
 
     @property
+    def grouping(self) -> str:
+        """How the groups are computed."""
+        return ", ".join(f"{name}={expr!r}" for name, expr in self.what.group.by.items()) or "key"
+
+    def check(self, parts: pl.DataFrame) -> None:
+        """Raises Broken if a stored value of a reduce does not have the program's type."""
+        if self.what.reduces:
+            for values in parts.select(self.parts[0].name).iter_slices():
+                self._format.decode(values.to_series().to_list())
+
+    @property
     def columns_shape(self) -> str:
         """The shape with the kinds of its columns, which a snapshot depends on too."""
         return f"{self.shape} as ({', '.join(kind.value for kind in self.kinds)})"
 
-    def partial(self, batch: Batch) -> Partials:
-        """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows."""
+    def partial(self, batch: Batch, *, separate: bool = False) -> Partials:
+        """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows.
+
+        `separate`: one part for each record, so that a merge that fails can name the record.
+        """
         # A call of polars takes as long as a thousand rows: what a batch does not need is not called.
+        if self.what.reduces:
+            batch = batch.copied()  # the function may change its arguments
         given = batch.with_fields(self._fields)
         groups = self._groups(given)
         frame = given.hstack(groups)
+        late = future = without_key = _NOTHING
         if any(column.null_count() for column in groups):
-            frame = frame.drop_nulls([column.name for column in groups])
-        without_key = given.height - frame.height
-        late, starts = 0, np.full(frame.height, NO_WINDOW)
+            has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
+            without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
+        starts = np.full(frame.height, NO_WINDOW)
         window = self.what.group.window
         if window is not None:
             starts = frame[TIME].to_numpy() // window.size_ms * window.size_ms
-            in_time = starts + (window.size_ms + self.what.group.grace_ms) > frame[STREAM_TIME].to_numpy()
+            times = frame[STREAM_TIME].to_numpy()
+            in_time = starts + (window.size_ms + self.what.group.grace_ms) > times
             if not in_time.all():
-                late, starts = int(np.count_nonzero(~in_time)), starts[in_time]
-                frame = frame.filter(pl.Series(in_time))
+                origins = frame[ORIGIN].to_numpy()
+                late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
+                starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
         frame = frame.hstack([pl.Series(WINDOW, starts)])
-        by = [*(column.name for column in groups), WINDOW]
-        parts = frame.group_by(by).agg(part.compute.alias(part.name) for part in self.parts)
-        parts.columns = self.columns
+        by: list[str | pl.Expr] = [*(column.name for column in groups), WINDOW]
+        if separate:
+            by.append(pl.col(ROW).alias(OFFSET))
+        computed = [part.compute.alias(part.name) for part in self.parts]
+        parts = frame.group_by(by, maintain_order=separate).agg(*computed, pl.len().alias(RECORDS), pl.first(ORIGIN))
+        if separate:
+            parts = parts.drop(OFFSET)
+        parts.columns = [*self.columns, RECORDS, ORIGIN]
         if self.what.reduces:
             parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
-        return Partials(parts, late, without_key)
+        return Partials(parts, late, future, without_key)
 
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
         """The columns that say of which group each row is."""
@@ -119,7 +154,10 @@ class Aggregator:
         """One row per group and window of several frames of parts."""
         if len(frames) == 1:
             return frames[0]
-        merged = pl.concat(frames).group_by(self.keys, maintain_order=self.what.reduces).agg(map(_merged, self.parts))
+        columns = list(map(_merged, self.parts))
+        if OFFSET in frames[0].columns:
+            columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
+        merged = pl.concat(frames).group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
         if self.what.reduces:
             merged = self._reduced(merged, lambda values: self._format.decode(values))
         return merged

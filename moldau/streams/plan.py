@@ -78,6 +78,20 @@ class Plan:
         tables = [table.repartition for table in self.tables.values() if table.repartition]
         return list(dict.fromkeys([*self.sources, *self.table_sources, *joins, *tables]))
 
+    @property
+    def own_topics(self) -> list[str]:
+        """The topics that the program creates for itself."""
+        own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
+        own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
+        return [topic for topic in own if topic]
+
+    def stream_of(self, root: Step) -> Source:
+        """The stream that a source or a join belongs to."""
+        while isinstance(root.what, Join):
+            root = self.joins[root.what.name].root
+        assert isinstance(root.what, Source)
+        return root.what
+
     def _add(self, step: Step, root: Step, source: str, *, by_key: bool) -> None:
         """Plan what is behind `step`, whose records come from `root` by the topic `source`.
 

@@ -15,7 +15,7 @@ import polars as pl
 
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.engine import Engine
-from moldau.streams.formats import key_of, stored_row
+from moldau.streams.formats import key_of, named_floats, stored_row
 from moldau.streams.peers import Peers, Share, share_path
 from moldau.streams.schema import Kind
 from moldau.streams.tables import Table
@@ -155,14 +155,14 @@ class TableQuery:
         if by:
             found.sort(key=lambda row: _order(row, by), reverse=True)
         windows = sorted({each for share in shares for each in share.windows})
-        return {"window_start": start if windows else None, "windows": windows, "rows": found[:first]}
+        return {"window_start": start if windows else None, "windows": windows, "rows": named_floats(found[:first])}
 
     def row(self, window: str, key: str) -> Row:
         group = _key(key, list(self._plan.what.group.kinds.values()))
         start = self._window(window)
         for share in self._shares({"window": str(start), "key": key}, self._partition(group)):
             if share.rows:
-                return share.rows[0]
+                return dict(named_floats(share.rows[0]))
         raise Refused(404, f"{self._plan.what.name} has no row {key}{f' in window {start}' if start else ''}")
 
     def share(self, query: Mapping[str, str]) -> Share:

@@ -43,6 +43,10 @@ class Records:
             self._values = self._values()
         return self._values  # type: ignore[no-any-return]
 
+    def slice(self, start: int, stop: int) -> Records:
+        at = slice(start, stop)
+        return Records(self.keys[at], self.values[at], self.timestamps[at], self.offsets[at])
+
     def only(self, places: Sequence[int]) -> Records:
         """Those at some places."""
         values = self.values

@@ -5,9 +5,10 @@ Checked when the program is built, so that a misspelt field is an error before a
 
 from __future__ import annotations
 
+import copy
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any
@@ -46,6 +47,15 @@ class ValueType:
     @property
     def is_struct(self) -> bool:
         return isinstance(self.type, type) and issubclass(self.type, msgspec.Struct)
+
+    @property
+    def is_nested(self) -> bool:
+        """Whether a field may hold something mutable."""
+        return Kind.OTHER in self.schema.values()
+
+    def copies(self, values: Sequence[Any]) -> list[Any]:
+        """Values that share nothing mutable with the given ones."""
+        return list(map(copy.deepcopy if self.is_nested else copy.copy, values))
 
 
 def value_type(kind: Any) -> ValueType:

@@ -9,7 +9,7 @@ Never here: where the changelog is.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from typing import Any
 
@@ -124,6 +124,10 @@ class Layers:
             found = each.rows.filter(where)
         return found
 
+    def size(self) -> int:
+        """Bytes, estimated."""
+        return int(self._recent.estimated_size() + sum(each.rows.estimated_size() for each in self._older))
+
     def copy(self) -> Layers:
         """The same rows, whatever is put into this one later. Costs nothing: frames never change."""
         found = Layers(self._recent, self._keys)
@@ -146,12 +150,14 @@ class State:
         self._windows: dict[int, Layers] = {}
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """Add the parts of a batch; the new state of the groups they are of."""
+        """Add the parts of a batch; the new state of the groups they are of. If it raises, nothing has changed."""
         changed = []
         begun = []
+        updated = {}
         for window, rows in _by_window(parts):
             if window in self._windows:
-                changed.append(self._windows[window].change(rows, self._aggregator.merge))
+                updated[window] = self._windows[window].copy()
+                changed.append(updated[window].change(rows, self._aggregator.merge))
             else:
                 begun.append(rows)
         if begun:
@@ -160,6 +166,7 @@ class State:
             for window, rows in _by_window(merged):
                 self._layers(window).put(rows)
             changed.append(merged)
+        self._windows.update(updated)
         return changed[0] if len(changed) == 1 else pl.concat([self._empty, *changed])
 
     def restore(self, rows: pl.DataFrame) -> None:
@@ -177,6 +184,20 @@ class State:
         gone = sorted(window for window in self._windows if window < before)
         frames = [self._windows.pop(window).all() for window in gone]
         return pl.concat(frames) if frames else self._empty
+
+    def remove(self, window: int) -> pl.DataFrame:
+        """Remove one window; its rows."""
+        return self._windows.pop(window).all() if window in self._windows else self._empty
+
+    def size(self, window: int) -> int:
+        """The bytes of a window, estimated."""
+        return self._windows[window].size()
+
+    def __contains__(self, window: int) -> bool:
+        return window in self._windows
+
+    def windows_except(self, known: Mapping[int, object]) -> list[int]:
+        return sorted(self._windows.keys() - known.keys())
 
     def windows(self) -> list[int]:
         """Where the windows begin that are kept."""

@@ -15,6 +15,7 @@ _TEMPORARY_MS = 3_600_000  # no write takes as long: its process was killed
 
 _SUFFIX = ".snapshot"
 TEMPORARY = ".tmp"
+PROCESS = ".process"  # see identity.py
 
 
 def path_of(directory: str, topic: str, partition: int) -> str:
@@ -42,7 +43,7 @@ def remove(directory: str, files: Files) -> bool:
     if not files.is_directory(directory):
         return False
     ours = [name for name in files.list(directory) if _is_ours(name)]
-    for name in ours:
+    for name in [*ours, *(name for name in files.list(directory) if name.endswith(PROCESS))]:
         files.unlink(os.path.join(directory, name))
     if not files.list(directory):
         files.remove_directory(directory)

@@ -1,79 +1,112 @@
 """Runs the steps of a program on batches: filters, functions, sinks. Aggregations and joins are handed to their task.
 
-What a user's function raises goes up as it is; the task says where in the topic it was.
+A record that fails is reported to the batch's `Rejections`, and the others continue. A function runs once per record.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from types import CoroutineType
 from typing import Any
 
 import numpy as np
 import polars as pl
 
-from moldau.streams.batch import KEY, OWN, ROW, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, OWN, ROW, STREAM_TIME, TIME, Batch, numbered
 from moldau.streams.columns import to_polars
+from moldau.streams.errors import WriteFailed
 from moldau.streams.expressions import Expr, fields_of
 from moldau.streams.formats import ValueFormat, key_of
+from moldau.streams.rejections import Headers, Rejections, Write
 from moldau.streams.schema import ValueType
-from moldau.streams.tables import Write
-from moldau.streams.topology import REDUCED, WINDOW_END, Aggregation, Filter, Join, Map, Sink, Step
+from moldau.streams.topology import REDUCED, WINDOW_END, Aggregation, Filter, Join, Map, Sink, Step, calls_functions
 
 
 class Runner:
     """`hand_over` takes the batches that reach an aggregation or a join."""
 
-    def __init__(self, write: Write, hand_over: Callable[[Step, Batch], None]) -> None:
+    def __init__(self, write: Write, hand_over: Callable[[Step, Batch, Rejections], None]) -> None:
         self._write = write
         self._hand_over = hand_over
         self._formats: dict[int, ValueFormat] = {}  # by the id of what they are made of, which takes a while
         self._conditions: dict[int, pl.Expr] = {}
 
-    def run(self, step: Step, batch: Batch) -> None:
-        """Everything behind `step`, whose result `batch` is."""
+    def run(self, step: Step, batch: Batch, rejections: Rejections, headers: Headers | None = None) -> None:
+        """Everything after `step`, whose result `batch` is. `headers` are for the records that are written."""
         if not len(batch):
             return
         for following in step.next:
             what = following.what
+            # Branches run one after the other, so the last one may change the values.
+            own = batch.copied() if following is not step.next[-1] and calls_functions(following) else batch
             if isinstance(what, Filter):
-                self.run(following, self._filtered(what.predicate, batch))
+                for kept in self._filtered(what.predicate, own, rejections):
+                    self.run(following, kept, rejections, headers)
             elif isinstance(what, Map):
-                self.run(following, _mapped(what, following.value, batch))
+                self.run(following, _mapped(what, following.value, own, rejections), rejections, headers)
             elif isinstance(what, Aggregation | Join):
-                self._hand_over(following, batch)
+                self._hand_over(following, own, rejections)
             elif isinstance(what, Sink):
-                self._send(what.topic, batch)
+                self._send(what.topic, own, rejections, headers)
 
-    def _send(self, topic: str, batch: Batch) -> None:
+    def _send(self, topic: str, batch: Batch, rejections: Rejections, headers: Headers | None) -> None:
         form = self._formats.get(id(batch.value))
         if form is None:
             form = self._formats[id(batch.value)] = ValueFormat(batch.value)
         keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
-        for key, value, time in zip(keys, batch.selected(), times, strict=True):
-            self._write(topic, key, form.encode(value), time)
+        for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
+            try:
+                self._write(topic, key, form.encode(value), time, -1, headers)
+            except WriteFailed:
+                raise
+            except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
+                rejections.fail(batch.frame[ORIGIN][place], error)
 
-    def _filtered(self, predicate: Any, batch: Batch) -> Batch:
+    def _filtered(self, predicate: Any, batch: Batch, rejections: Rejections) -> Iterator[Batch]:
         if not isinstance(predicate, Expr):
-            kept = pl.Series([bool(predicate(value)) for value in batch.selected()], dtype=pl.Boolean)
-            return batch.having(batch.frame.filter(kept))
+            kept = _called(lambda value: _truth(predicate(value)), batch, rejections)
+            return iter([batch.having(batch.frame.filter(pl.Series([each is True for each in kept])))])
         condition = self._conditions.get(id(predicate))
         if condition is None:
             condition = self._conditions[id(predicate)] = to_polars(predicate, batch.value.schema)
-        return batch.having(batch.with_fields(dict.fromkeys(fields_of(predicate))).filter(condition))
+        fields = dict.fromkeys(fields_of(predicate))
+        return rejections.attempt(batch, lambda some: some.having(some.with_fields(fields).filter(condition)))
 
 
-def _mapped(what: Map, value: ValueType, batch: Batch) -> Batch:
+_FAILED = object()
+
+
+def _truth(result: object) -> bool:
+    if type(result) is CoroutineType:  # of a lambda around an `async def`; it would always be true
+        result.close()
+        raise TypeError("the function of filter must be a plain function, but it returned a coroutine")
+    return bool(result)
+
+
+def _called(function: Callable[[Any], Any], batch: Batch, rejections: Rejections) -> list[Any]:
+    """The function's result for each value, or _FAILED."""
     results: list[Any] = []
+    for value in batch.selected():
+        try:
+            results.append(function(value))
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            rejections.fail(batch.frame[ORIGIN][len(results)], error)
+            results.append(_FAILED)
+    return results
+
+
+def _mapped(what: Map, value: ValueType, batch: Batch, rejections: Rejections) -> Batch:
     own = batch.frame.select(OWN)
     if what.many:
-        counts = []
-        for each in batch.selected():
-            results += (found := list(what.function(each)))
-            counts.append(len(found))
-        own = own[np.repeat(np.arange(len(counts)), counts)]
+        lists = _called(lambda each: list(what.function(each)), batch, rejections)
+        results = [each for found in lists if found is not _FAILED for each in found]
+        own = own[np.repeat(np.arange(len(lists)), [0 if found is _FAILED else len(found) for found in lists])]
     else:
-        results = [what.function(each) for each in batch.selected()]
-    return Batch(own.with_columns(_numbered(len(results))), value, results)
+        found = _called(what.function, batch, rejections)
+        results = [each for each in found if each is not _FAILED]
+        if len(results) < len(found):
+            own = own.filter(pl.Series([each is not _FAILED for each in found]))
+    return Batch(own.with_columns(numbered(ROW, len(results))), value, results)
 
 
 def result_batch(results: pl.DataFrame, table: Step, now: int) -> Batch:
@@ -87,14 +120,11 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> Batch:
             TIME, results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64
         ),
         pl.Series(STREAM_TIME, [now] * len(keys), dtype=pl.Int64),
-        _numbered(len(keys)),
+        numbered(ROW, len(keys)),
+        numbered(ORIGIN, len(keys)),
     ]
     if what.reduces:
         values = ValueFormat(table.value).decode(results[REDUCED].to_list())
         return Batch(pl.DataFrame(own), table.value, values)
     row = table.value.type
     return Batch(results.with_columns(own), table.value, lambda: [row(*each) for each in results.iter_rows()])
-
-
-def _numbered(count: int) -> pl.Series:
-    return pl.Series(ROW, np.arange(count, dtype=np.uint32))

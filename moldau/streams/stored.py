@@ -1,44 +1,76 @@
 r"""What the engine keeps in topics of its own, in msgpack: state by group, and parts of groups on their way.
 
     changelog    key    [window, group...]            value  [part...], or null: the group's window is over
-                 key    "times"                       value  [of how many, {source partition: time}]
+                 key    "times"                       value  a `Checkpoint`
+                 key    "closed:WINDOW"               value  a `Closing`, or null: the window cannot be corrected
                  key    "shape"                       value  what the state is of, as text
-    repartition  key    the group's record key        value  [1, window, group..., part...]
-                 key    null                          value  [2, source partition, of how many, time or null]
+    repartition  key    the group's record key        value  [3, window, group..., part..., records, partition, offset]
+                 key    null                          value  [4, source partition, of how many, shown, closing, idle]
 
-    of a join    key    the table's key               value  [time of the stream, the record's value]
-                 key    null                          value  [2, source partition, of how many, time or null]
+    of a join    key    the table's key               value  a `CarriedRecord`
+                 key    null                          value  [4, source partition, of how many, shown, closing, idle]
     its table    key    the table's key               value  as in the user's topic
                  key    "\0moldau.read:N"              value  of how many: source partition N was read to its end
 
-`window` is where a window begins in ms, 0 without windows. Times are those up to which a source partition was read;
-null: it has no records.
+`window` is where a window begins in ms, 0 without windows. These earlier forms are still read; their times count as
+shown, and null is a partition without records:
+
+    "times"      [of how many, {source partition: time or null}]
+    repartition  [1, window, group..., part...] and [2, source partition, of how many, time or null]
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 import polars as pl
 
+from moldau.streams.closings import Closing
 from moldau.streams.formats import key_of, stored_row
 from moldau.streams.partials import Aggregator
 from moldau.streams.schema import Kind
 from moldau.streams.snapshot import Saved
-from moldau.streams.stream_time import EMPTY, UNKNOWN
+from moldau.streams.stream_time import UNKNOWN, Progress, combined
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
+NO_KEY = b"\0moldau.null"  # carries a left join's record without a key: null keys are times
 
-_PARTS = 1
-_TIME = 2
+_EARLIER_PARTS = 1
+_PARTS = 3
+_TIME = 4
+_ARRAY_16 = 0xDC  # msgpack: two bytes of length follow
+_CLOSED = "closed:"
+
+
+class Checkpoint(msgspec.Struct):
+    """What a table's partition stores besides its rows. None: an earlier version did not store it."""
+
+    expected: int = 0  # source partitions
+    shown: dict[int, int] = {}
+    final_before: int | None = None
+    expired: list[tuple[int, int]] = []
+    grouping: str | None = None
+    inputs: dict[str, str] = {}  # topic ids by name
+    revisable: dict[int, Closing] = {}  # in snapshots only: a changelog has a record for each
+
+
+class CarriedRecord(msgspec.Struct, array_like=True):
+    """A record on its way to a join, and where it was read. Earlier versions wrote the first two fields."""
+
+    stream_time: int
+    value: bytes
+    timestamp: int | None = None
+    partition: int = -1
+    offset: int = -1
+
 
 _encode = msgspec.msgpack.encode
-_times = msgspec.msgpack.Decoder(tuple[int, dict[int, int | None]])
-_carried = msgspec.msgpack.Decoder(tuple[int, bytes])
-_time = msgspec.msgpack.Decoder(tuple[int, int, int, int | None])
+_checkpoint = msgspec.msgpack.Decoder(Checkpoint | tuple[int, dict[int, int | None]])
+_closing = msgspec.msgpack.Decoder(Closing)
+_carried = msgspec.msgpack.Decoder(CarriedRecord)
 
 Pair = tuple[bytes | None, bytes | None]
 
@@ -77,7 +109,7 @@ class ChangelogFormat:
         self, records: Iterable[tuple[bytes, bytes | None]], saved: Sequence[pl.DataFrame] = ()
     ) -> pl.DataFrame:
         """The state that is left of a whole changelog, or of its end and what was saved before; without its times."""
-        last = {key: value for key, value in records if key not in (TIMES_KEY, SHAPE_KEY)}
+        last = {key: value for key, value in records if not _is_text(key)}
         rows, gone = [], []
         for key, value in last.items():
             window, *group = self._key.decode(key)
@@ -94,33 +126,63 @@ class ChangelogFormat:
         return pl.concat([*(frame.join(touched, on=keys, how="anti") for frame in saved), found])
 
 
+def _is_text(key: bytes) -> bool:
+    """Whether a key is a short msgpack string. The keys of rows are arrays."""
+    return key[0] >> 5 == 0b101
+
+
+def closing_record(window: int, closing: Closing | None) -> tuple[bytes, bytes | None]:
+    return _encode(f"{_CLOSED}{window}"), None if closing is None else _encode(closing)
+
+
+def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> Checkpoint:
+    """The checkpoint of a snapshot, updated by the changelog's records after it."""
+    revisable = _decode_checkpoint(saved).revisable
+    for key, value in records.items():
+        if _is_text(key) and key not in (TIMES_KEY, SHAPE_KEY):
+            window = int(msgspec.msgpack.decode(key).removeprefix(_CLOSED))
+            if value is None:
+                revisable.pop(window, None)
+            else:
+                revisable[window] = _closing.decode(value)
+    return msgspec.structs.replace(_decode_checkpoint(records.get(TIMES_KEY) or saved), revisable=revisable)
+
+
+def _decode_checkpoint(value: bytes) -> Checkpoint:
+    found = _checkpoint.decode(value) if value else Checkpoint()
+    if isinstance(found, Checkpoint):
+        return found
+    # A partition without records held no window open, so the results up to the others' time were written.
+    expected, times = found
+    least = min((time for time in times.values() if time is not None), default=UNKNOWN)
+    return Checkpoint(expected, {partition: least if time is None else time for partition, time in times.items()})
+
+
 class SourceTimes:
-    """Up to which time each source partition of a repartition topic was read."""
+    """The progress of each source partition of a repartition topic. Idleness is not restored: sources repeat it."""
 
-    __slots__ = ("_times", "expected")
+    __slots__ = ("_sources", "expected")
 
-    def __init__(self) -> None:
-        self.expected = 0
-        self._times: dict[int, int | None] = {}
+    def __init__(self, expected: int = 0, shown: Mapping[int, int] | None = None) -> None:
+        self.expected = expected
+        self._sources = {partition: Progress(time, time) for partition, time in (shown or {}).items()}
 
     def take(self, value: bytes) -> None:
         """What `encode_time` made."""
-        _, partition, partitions, time = _time.decode(value)
+        kind, partition, partitions, *told = msgspec.msgpack.decode(value)
         self.expected = max(self.expected, partitions)  # some may not know yet that there are more
-        self._times[partition] = time
+        if kind != _TIME:
+            told = [UNKNOWN, UNKNOWN, True] if told[0] is None else [told[0], told[0]]
+        self._sources[partition] = Progress(*told)
 
-    @property
-    def least(self) -> int:
-        """Up to which all have been read that have records; UNKNOWN before each was heard of, EMPTY where none has."""
-        if not self.expected or len(self._times) < self.expected:
-            return UNKNOWN
-        return min((time for time in self._times.values() if time is not None), default=EMPTY)
+    def progress(self) -> Progress:
+        """Unknown until each source was heard of."""
+        if not self.expected or len(self._sources) < self.expected:
+            return Progress()
+        return combined(self._sources.values())
 
-    def encode(self) -> bytes:
-        return _encode((self.expected, self._times))
-
-    def restore(self, value: bytes) -> None:
-        self.expected, self._times = _times.decode(value)
+    def shown(self) -> dict[int, int]:
+        return {partition: each.shown for partition, each in self._sources.items()}
 
 
 class PartsFormat:
@@ -130,7 +192,8 @@ class PartsFormat:
         self._aggregator = aggregator
         groups = len(aggregator.group)
         kinds = [Kind.INT, Kind.INT, *aggregator.kinds[:groups], *aggregator.kinds[groups + 1 :]]
-        self._row = msgspec.msgpack.Decoder(stored_row(kinds))
+        self._earlier = msgspec.msgpack.Decoder(stored_row(kinds))
+        self._row = msgspec.msgpack.Decoder(stored_row([*kinds, Kind.INT, Kind.INT, Kind.INT]))
         self._groups = groups
 
     def encode(self, parts: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
@@ -142,20 +205,24 @@ class PartsFormat:
         groups = self._groups
         rows: list[tuple[Any, ...]] = []
         for value in values:
-            _, window, *rest = self._row.decode(value)
+            if value[3 if value[0] == _ARRAY_16 else 1] == _EARLIER_PARTS:
+                _, window, *rest = self._earlier.decode(value)
+                rest += [1, -1, -1]
+            else:
+                _, window, *rest = self._row.decode(value)
             rows.append((*rest[:groups], window, *rest[groups:]))
-        return pl.DataFrame(rows, schema=self._aggregator.schema, orient="row")
+        return pl.DataFrame(rows, schema=self._aggregator.moving_schema, orient="row")
 
 
-def encode_time(partition: int, partitions: int, time: int | None) -> bytes:
-    return _encode((_TIME, partition, partitions, time))
+def encode_time(partition: int, partitions: int, progress: Progress) -> bytes:
+    return _encode((_TIME, partition, partitions, *progress))
 
 
-def encode_carried(stream_time: int, value: bytes) -> bytes:
-    return _encode((stream_time, value))
+def encode_carried(record: CarriedRecord) -> bytes:
+    return _encode(record)
 
 
-def decode_carried(value: bytes) -> tuple[int, bytes]:
+def decode_carried(value: bytes) -> CarriedRecord:
     return _carried.decode(value)
 
 

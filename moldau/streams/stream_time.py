@@ -1,46 +1,119 @@
-"""The time of a stream: the latest timestamp that a partition has shown, and the clock's speed while it shows none.
+"""Stream time: the latest timestamp that a partition has shown, and whether the partition is idle.
 
-Windows close by it, and a record is late by it: so the result depends on the records of each partition and their
-order, not on how partitions took turns.
+Only data makes a record late. Idleness and the clock may close a window sooner, but such a result can be corrected.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from dataclasses import dataclass
+from enum import Enum
+from typing import NamedTuple
+
 import numpy as np
 import numpy.typing as npt
 
+from moldau.streams.topology import Source
+
 Times = npt.NDArray[np.int64]
 
-# Below every time: nothing was read yet, and everything was read and there was no record.
-UNKNOWN = -(1 << 62)
-EMPTY = UNKNOWN + 1
+UNKNOWN = -(1 << 62)  # below every timestamp
+FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead of the clock
+
+
+class Follows(Enum):
+    """Which records a test's clock keeps up with. A real clock follows none."""
+
+    NONE = 0
+    NEAR = 1  # those within the stream's `ahead` of the latest one
+    ALL = 2
+
+
+@dataclass(slots=True)
+class Clock:
+    """Shared by the tasks of an engine. `once`: the program ends at the end of its input, so no time passes."""
+
+    now_ms: int = FUTURE
+    once: bool = False
+    follows: Follows = Follows.NONE
+    followed_ms: int = UNKNOWN
+
+
+class Progress(NamedTuple):
+    """Windows that end before `shown` are final. Those before `closing` get a result, which may be corrected."""
+
+    shown: int = UNKNOWN
+    closing: int = UNKNOWN
+    idle: bool = False
+
+
+def combined(sources: Collection[Progress]) -> Progress:
+    """The progress of several partitions: an idle one holds no window open."""
+    active = [each.closing for each in sources if not each.idle]
+    closing = min(active) if active else max(each.closing for each in sources)
+    return Progress(min(each.shown for each in sources), closing, not active)
 
 
 class StreamTime:
-    """Of one source partition. `now_ms` is the clock of the machine."""
+    """The time of one source partition. `stored` is what `encode` returned."""
 
-    __slots__ = ("_still_since_ms", "time")
+    def __init__(self, source: Source, clock: Clock, stored: str = "") -> None:
+        shown, _, quiet = stored.partition("+")
+        self.shown = int(shown) if shown else UNKNOWN
+        self._source = source
+        self._clock = clock
+        self._earlier_quiet_ms = int(quiet or 0)  # before the restart
+        self._quiet_since_ms: int | None = None
+        self._quiet_ms = 0
 
-    def __init__(self, time: int | None) -> None:
-        self.time = UNKNOWN if time is None else time
-        self._still_since_ms: int | None = None
-
-    @property
-    def known(self) -> int | None:
-        return self.time if self.time > EMPTY else None
+    def encode(self) -> str:
+        if self.shown == UNKNOWN:
+            return ""
+        quiet_ms = self._earlier_quiet_ms + self._quiet_ms
+        return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
 
     def see(self, timestamps: Times) -> Times:
-        """Take the records of a batch; the stream's time as each of them came."""
+        """Take the records of a batch. Returns the stream time at each of them, or FUTURE."""
+        self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
         running = np.maximum.accumulate(timestamps)
-        running = np.maximum(running, self.time)
-        self.time = int(running[-1])
-        self._still_since_ms = None
-        return running
+        future = None
+        if running[-1] > self._clock.now_ms:
+            future, limit = self._future(timestamps)
+            running = np.minimum(np.maximum.accumulate(np.where(future, UNKNOWN, timestamps)), limit)
+        running = np.maximum(running, self.shown)
+        self.shown = int(running[-1])
+        return running if future is None else np.where(future, FUTURE, running)
 
-    def wait(self, now_ms: int) -> None:
-        """Nothing is there to be read: time runs on."""
-        if self.time <= EMPTY:
-            self.time = EMPTY
-        elif self._still_since_ms is not None:
-            self.time += max(0, now_ms - self._still_since_ms)
-        self._still_since_ms = now_ms
+    def _future(self, timestamps: Times) -> tuple[npt.NDArray[np.bool_], int]:
+        """Which records are too far ahead, and the time that no record may move the partition beyond."""
+        clock, ahead_ms = self._clock, self._source.ahead_ms
+        if clock.follows is Follows.NONE:
+            return timestamps > clock.now_ms + ahead_ms, clock.now_ms
+        future = np.zeros(len(timestamps), np.bool_)
+        latest = max(clock.now_ms, clock.followed_ms)
+        for index, timestamp in enumerate(timestamps.tolist()):
+            if clock.follows is Follows.NEAR and timestamp > latest + ahead_ms:
+                future[index] = True
+            else:
+                latest = max(latest, timestamp)
+        clock.followed_ms = latest
+        return future, latest
+
+    def wait(self, fetched_ms: int) -> None:
+        """A fetch at the high watermark brought nothing at this time."""
+        if self._quiet_since_ms is None:
+            self._quiet_since_ms = fetched_ms
+        self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)
+
+    def progress(self) -> Progress:
+        idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
+        if self._quiet_since_ms is not None:
+            if self._clock.once:
+                return Progress(self.shown, self.shown, empty)
+            if idle_ms is not None and empty:
+                if self._clock.follows is Follows.ALL:  # a test that does not set the clock waits for nothing
+                    return Progress(idle=True)
+                return Progress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
+            if idle_ms is not None and self._quiet_ms >= idle_ms:
+                return Progress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
+        return Progress(self.shown, self.shown)

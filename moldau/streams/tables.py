@@ -4,75 +4,71 @@ handed to `write`.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable
-from typing import Protocol
+import logging
+from collections.abc import Callable, Iterator, Mapping
 
+import msgspec
 import polars as pl
 
+from moldau.streams.closings import Closing, Closings
 from moldau.streams.errors import StateMismatch
-from moldau.streams.partials import WINDOW, Aggregator
+from moldau.streams.formats import Broken, key_of
+from moldau.streams.partials import OFFSET, PARTITION, RECORDS, WINDOW, Aggregator
+from moldau.streams.rejections import BROKEN, EXPIRED, Original, Policy, Write
 from moldau.streams.snapshot import Snapshot
 from moldau.streams.state import State
-from moldau.streams.stored import SHAPE_KEY, TIMES_KEY, ChangelogFormat, Log, SourceTimes
-from moldau.streams.stream_time import EMPTY, UNKNOWN
+from moldau.streams.stored import (
+    SHAPE_KEY,
+    TIMES_KEY,
+    ChangelogFormat,
+    Checkpoint,
+    Log,
+    SourceTimes,
+    closing_record,
+    restored_checkpoint,
+)
+from moldau.streams.stream_time import UNKNOWN, Progress
 
-# Why records were not counted.
-NULL_VALUE = "null-value"
-NULL_KEY = "null-key"
-LATE = "late"
-BROKEN = "broken"
+logger = logging.getLogger("moldau.streams")
 
-
-Headers = list[tuple[str, str | bytes | None]]
-Written = Callable[[int], None]
-
-
-class Write(Protocol):
-    """Write a record; `partition` -1 leaves the choice to the key. `written` is told its offset, before the commit."""
-
-    def __call__(
-        self,
-        topic: str,
-        key: bytes | None,
-        value: bytes | None,
-        timestamp: int | None = None,
-        partition: int = -1,
-        headers: Headers | None = None,
-        written: Written | None = None,
-    ) -> None: ...
+_WINDOW_BYTES = 1024  # what a window costs besides its rows
+_WARN_AGAIN_MS = 60_000
 
 
 class Table:
-    """See the module. `results` takes the frame of results that are to go on."""
+    """`results` takes results and their revision, 0 for the first. `inputs`: the ids of the topics that it reads."""
 
     def __init__(
         self,
         aggregator: Aggregator,
-        changelog: str,
-        partition: int,
+        place: tuple[str, int],
         write: Write,
-        results: Callable[[pl.DataFrame], None],
-        dropped: Counter[str],
+        results: Callable[[pl.DataFrame, int], None],
+        policy: Policy,
+        inputs: Mapping[str, str],
     ) -> None:
         self.aggregator = aggregator
         self._group = aggregator.what.group
         self.state = State(aggregator)
         self.times = SourceTimes()  # where records were repartitioned
         self.now_ms = 0  # of the last commit
-        self.changelog = changelog
-        self.partition = partition
+        self.changelog, self.partition = place
         self._write = write
         self._results = results
-        self._dropped = dropped
+        self._policy = policy
+        self._inputs = dict(inputs)
         self._format = ChangelogFormat(aggregator)
         self._new: list[pl.DataFrame] = []
         self._shape_kept = False
-        self.closed_before = UNKNOWN  # windows that begin earlier are over
+        self._closings = Closings(self._group)
+        self._kept = b""  # the checkpoint that the changelog has
+        self._closing_before = UNKNOWN  # as of the last commit; goes back when an idle partition resumes
+        self._warned_ms = UNKNOWN
+        self.closed_before = UNKNOWN  # windows that begin earlier were closed
         self.is_idle = False  # nothing comes here, so that nobody has to wait for more
         self.offset = 0  # the state holds what stands before it in the changelog, at least
 
-    def restore(self, log: Log, time: int | None) -> None:
+    def restore(self, log: Log, time: int) -> None:
         """Rebuild the state from its changelog. `time`: the source's, where nothing was repartitioned.
 
         Raises StateMismatch.
@@ -80,71 +76,186 @@ class Table:
         known = {key: value for key, value in log.pairs if key is not None}
         shape = (known.get(SHAPE_KEY) or b"").decode()
         if shape and shape != self.aggregator.shape:
-            raise StateMismatch(self.aggregator.what.name, f"it holds {shape}, and the program {self.aggregator.shape}")
+            raise self.mismatch(f"it holds {shape}, and the program {self.aggregator.shape}")
         self._shape_kept = bool(shape) or log.saved is not None
         self.offset = log.end
-        times = known.get(TIMES_KEY) or (log.saved.times if log.saved is not None else None)
-        if times:
-            self.times.restore(times)
-            time = self.times.least
-        self.state.restore(self._format.restored(known.items(), log.saved.frames if log.saved is not None else ()))
-        if time is not None and time > EMPTY and self._group.window is not None:
-            self.closed_before = self._group.closed_before(time)
+        stored = restored_checkpoint(known, log.saved.times if log.saved is not None else b"")
+        self._check(stored)
+        try:
+            rows = self._format.restored(known.items(), log.saved.frames if log.saved is not None else ())
+            self.aggregator.check(rows)
+        except (msgspec.ValidationError, Broken) as error:
+            raise self.mismatch(f"a stored value has another type: {error}") from None
+        self.state.restore(rows)
+        self.times = SourceTimes(stored.expected, stored.shown)
+        if stored.final_before is not None:
+            self._closings.final_before = stored.final_before
+        elif self._group.window is not None:  # earlier versions stored times only
+            self._closings.final_before = self._before(self.times.progress().shown if stored.expected else time)
+        self._closings.expired = stored.expired
+        for window, closing in sorted(stored.revisable.items(), key=lambda each: (each[1].closed_ms, each[0])):
+            self._closings.put(window, closing)
+        self.closed_before = max([self._closings.final_before, *(window + 1 for window in stored.revisable)])
+
+    def _check(self, stored: Checkpoint) -> None:
+        if stored.grouping not in (None, self.aggregator.grouping):
+            raise self.mismatch(f"it is grouped by {stored.grouping}, and the program by {self.aggregator.grouping}")
+        for topic, topic_id in stored.inputs.items():
+            if self._inputs and self._inputs.get(topic) != topic_id:
+                why = "was deleted and created again" if topic in self._inputs else "the table no longer reads"
+                raise self.mismatch(f"it was computed from topic {topic}, which {why}")
+
+    def mismatch(self, reason: str) -> StateMismatch:
+        return StateMismatch(self.aggregator.what.name, reason)
 
     def snapshot(self) -> Snapshot:
         """As of the last commit."""
         rows = self.state.copy()
-        times = self.times.encode() if self.times.expected else b""
+        times = msgspec.msgpack.encode(self._checkpoint(self._closings.revisable))
         return Snapshot(self.offset, self.aggregator.columns_shape, times, lambda: (layers.all() for layers in rows))
+
+    def _checkpoint(self, revisable: dict[int, Closing]) -> Checkpoint:
+        times, closings, grouping = self.times, self._closings, self.aggregator.grouping
+        return Checkpoint(
+            times.expected, times.shown(), closings.final_before, closings.expired, grouping, self._inputs, revisable
+        )
 
     def add(self, parts: pl.DataFrame) -> None:
         if parts.height:
             self._new.append(parts)
 
-    def commit(self, time: int, now_ms: int) -> None:
-        """Take what was added, and close what is over at stream time `time`."""
+    def commit(self, progress: Progress, now_ms: int) -> None:
+        """Take what was added, and close the windows that are over."""
         self.now_ms = now_ms
-        self.is_idle = time == EMPTY
-        windowed = self._group.window is not None
-        before = self._group.closed_before(time) if windowed and time > EMPTY else self.closed_before
-        if self._new:
-            changed = self._merge(before - self._group.keep_ms)
-            if not windowed:
-                self._results(self.aggregator.finish(changed))
-        if before > self.closed_before:
-            self._close(before)
+        self.is_idle = progress.idle and progress.closing == UNKNOWN
+        parts, self._new = self._new, []
+        if self._group.window is not None:
+            self._commit_windows(parts, progress)
+        elif parts:
+            changed = self._merge(pl.concat(parts))
+            self._log(changed)
+            self._results(self.aggregator.finish(changed), 0)
+        checkpoint = msgspec.msgpack.encode(self._checkpoint({}))
+        if checkpoint != self._kept and (self._shape_kept or self.times.expected or progress.shown != UNKNOWN):
+            self._kept = checkpoint
+            self._write(self.changelog, TIMES_KEY, checkpoint, None, self.partition)
 
-    def keep_times(self) -> None:
-        """Write the times of the source partitions into the changelog."""
-        self._write(self.changelog, TIMES_KEY, self.times.encode(), None, self.partition)
+    def _commit_windows(self, parts: list[pl.DataFrame], progress: Progress) -> None:
+        closings = self._closings
+        final = max(closings.final_before, self._before(progress.shown))
+        before = max(final, self._before(progress.closing))
+        if parts:
+            changed = self._merge(self._unexpired(pl.concat(parts)))
+            self._log(_since(changed, final - self._group.keep_ms))
+            if closings.revisable:
+                self._revise(changed)
+        if parts or before != self._closing_before or final > closings.final_before:
+            self._close(before, final)
+        if final > closings.final_before:
+            self._forget(closings.finalize(final), self.state.drop(final - self._group.keep_ms))
+        for window in closings.expire(self.now_ms):
+            self._forget([window], self.state.remove(window))
 
-    def _merge(self, kept_from: int) -> pl.DataFrame:
-        """Take what was added; the new state of the groups it is of."""
-        parts = self.aggregator.merge(self._new)
-        self._new = []
-        in_time = _since(parts, self.closed_before)
-        self._dropped[LATE] += parts.height - in_time.height
-        changed = self.state.merge(in_time)
+    def _before(self, time: int) -> int:
+        return UNKNOWN if time == UNKNOWN else self._group.closed_before(time)
+
+    def _unexpired(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """Count and leave out the parts of windows that can no longer be corrected."""
+        closings = self._closings
+        gone = [
+            window
+            for window in set(parts[WINDOW].to_list())
+            if window < closings.final_before or (closings.is_expired(window) and window not in self.state)
+        ]
+        if not gone:
+            return parts
+        is_gone = parts[WINDOW].is_in(gone)
+        records = int(parts[RECORDS].filter(is_gone).sum())
+        self._policy.dropped[EXPIRED] += records
+        if self.now_ms - self._warned_ms >= _WARN_AGAIN_MS:
+            self._warned_ms = self.now_ms
+            logger.warning(
+                "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. "
+                "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
+                *(self.aggregator.what.name, records, min(gone)),
+            )
+        return parts.filter(~is_gone)
+
+    def _merge(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """Merge parts into the state. Returns the new state of their groups."""
+        changed = list(self._merged(parts))
+        if len(changed) == 1:
+            return changed[0]
+        rows = pl.concat([pl.DataFrame(schema=self.aggregator.schema), *changed])
+        return rows.unique(self.aggregator.keys, keep="last")
+
+    def _merged(self, parts: pl.DataFrame) -> Iterator[pl.DataFrame]:
+        """A reduce may raise and a sum may overflow. Halving finds the part at fault."""
+        try:
+            changed = self.state.merge(parts.select(self.aggregator.columns))
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            if parts.height == 1:
+                self._reject(parts.row(0, named=True), error)
+                return
+        else:
+            yield changed
+            return
+        yield from self._merged(parts[: parts.height // 2])
+        yield from self._merged(parts[parts.height // 2 :])
+
+    def _reject(self, part: dict[str, int], error: Exception) -> None:
+        values = {each.name: part[each.name] for each in self.aggregator.parts}
+        first = next(iter(values.values()))
+        value = first if self.aggregator.what.reduces and isinstance(first, bytes) else msgspec.json.encode(values)
+        key = key_of([part[name] for name in self.aggregator.group])
+        if part[RECORDS] > 1:
+            error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r} from this offset on)",)
+        self._policy.fail(Original(self._policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error)
+        self._policy.dropped[BROKEN] += part[RECORDS]
+
+    def _log(self, changed: pl.DataFrame) -> None:
         if not self._shape_kept:
             self._write(self.changelog, SHAPE_KEY, self.aggregator.shape.encode(), None, self.partition)
             self._shape_kept = True
-        rows = list(self._format.rows(_since(changed, kept_from)))
+        rows = list(self._format.rows(changed))
         for key, value in rows[:-1]:
             self._write(self.changelog, key, value, None, self.partition)
         for key, value in rows[-1:]:
             self._write(self.changelog, key, value, None, self.partition, None, self._reached)
-        return changed
 
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
 
-    def _close(self, before: int) -> None:
-        """Tell the results of windows that begin before a time, and forget those that nobody may ask for any more."""
-        closed = [window for window in self.state.windows() if self.closed_before <= window < before]
-        self.closed_before = before
+    def _revise(self, changed: pl.DataFrame) -> None:
+        """Write again the changed results of windows that were closed with the help of idleness."""
+        for window in sorted(self._closings.revisable.keys() & set(changed[WINDOW].to_list())):
+            closing = self._closings.revisable[window]
+            self._keep_revisable(window, closing.closed_ms, closing.revision + 1)
+            self._results(self.aggregator.finish(changed.filter(pl.col(WINDOW) == window)), closing.revision + 1)
+
+    def _close(self, before: int, final: int) -> None:
+        """Write the first results of the windows that begin before a time."""
+        closings = self._closings
+        self._closing_before = before
+        self.closed_before = max(self.closed_before, before)
+        closed = [
+            each for each in self.state.windows_except(closings.revisable) if closings.final_before <= each < before
+        ]
         if closed:
-            self._results(self.aggregator.finish(pl.concat(self.state.window(window) for window in closed)))
-        for key in self._format.closed(self.state.drop(before - self._group.keep_ms)):
+            self._results(self.aggregator.finish(pl.concat(self.state.window(window) for window in closed)), 0)
+        for window in closed:
+            if window >= final:
+                self._keep_revisable(window, self.now_ms, 0)
+
+    def _keep_revisable(self, window: int, closed_ms: int, revision: int) -> None:
+        closing = Closing(closed_ms, revision, _WINDOW_BYTES + self.state.size(window))
+        self._closings.put(window, closing)
+        self._write(self.changelog, *closing_record(window, closing), None, self.partition)
+
+    def _forget(self, closings: list[int], rows: pl.DataFrame) -> None:
+        for window in closings:
+            self._write(self.changelog, *closing_record(window, None), None, self.partition)
+        for key in self._format.closed(rows):
             self._write(self.changelog, key, None, None, self.partition)
 
 

@@ -10,36 +10,44 @@ Each computes what it is fed and, at a commit, writes what belongs to it.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from typing import Any, Protocol
 
+import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.streams.batch import KEY, ROW, STREAM_TIME, TIME, Batch
-from moldau.streams.errors import TaskFailed, WriteFailed
+from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, Batch, numbered
+from moldau.streams.errors import StateMismatch
 from moldau.streams.formats import Broken, ValueFormat
 from moldau.streams.joining import Joining, Lookup
 from moldau.streams.moving import Carried, Parts, TableCopy
-from moldau.streams.projection import Projection, projection_of
+from moldau.streams.partials import OFFSET, PARTITION, RECORDS, Aggregator, Partials
+from moldau.streams.projection import projection_of
 from moldau.streams.records import Records
+from moldau.streams.rejections import LATE, NULL_KEY, NULL_VALUE, Original, Policy, Rejections, Write
 from moldau.streams.steps import Runner
-from moldau.streams.stored import PartsFormat, SourceTimes
-from moldau.streams.stream_time import EMPTY, UNKNOWN, StreamTime, Times
-from moldau.streams.tables import BROKEN, LATE, NULL_KEY, NULL_VALUE, Headers, Table, Write
-from moldau.streams.topology import Source, Step
+from moldau.streams.stored import NO_KEY, PartsFormat, SourceTimes, decode_carried
+from moldau.streams.stream_time import UNKNOWN, Progress, StreamTime, Times
+from moldau.streams.tables import Table
+from moldau.streams.topology import Step
 
-_SKIPPING = '; errors="skip" passes over such records, dead_letters="TOPIC" keeps them'
+logger = logging.getLogger("moldau.streams")
+
+_LAST_MS = 1 << 61  # leaves room for the arithmetic of windows
+_SECONDS = range(10**9, 10**10)  # as seconds these are the years 2001 to 2286, as milliseconds early 1970
 
 
 class Task(Protocol):
     def feed(self, records: Records) -> None:
         """Raises TaskFailed, and WriteFailed as `write` does."""
 
-    def wait(self, now_ms: int) -> None:
-        """Nothing is there to be read."""
+    def wait(self, now_ms: int | None) -> None:
+        """Everything was read. `now_ms`: when a fetch at the high watermark last brought nothing, if one did."""
 
     def commit(self, now_ms: int) -> None: ...
 
@@ -53,160 +61,193 @@ Target = Parts | Table | Carried | Joining
 class Flow:
     """The steps behind a source or a join, up to the next aggregations and joins by other keys."""
 
-    def __init__(self, root: Step, write: Write, dropped: Counter[str]) -> None:
+    def __init__(self, root: Step, write: Write, policy: Policy) -> None:
         self.root = root
-        self._dropped = dropped
+        self.policy = policy
         self._runner = Runner(write, self._hand_over)
         self._targets: dict[int, Target] = {}  # by the id of their step
+        self._locate: Callable[[Any], tuple[Times, Times]]
 
     def attach(self, step: Step, target: Target) -> None:
         self._targets[id(step)] = target
 
-    def run(self, batch: Batch) -> None:
-        self._runner.run(self.root, batch)
+    def run(self, batch: Batch, rejections: Rejections, partitions: Times, offsets: Times) -> None:
+        """`partitions` and `offsets`: where the records were read, by origin."""
+        self._locate = lambda origins: (partitions[origins], offsets[origins])
+        self._runner.run(self.root, batch, rejections)
 
-    def commit(self, time: int, now_ms: int) -> None:
+    def commit(self, progress: Progress, now_ms: int) -> None:
         for target in self._targets.values():
             if not isinstance(target, Joining):
-                target.commit(time, now_ms)
+                target.commit(progress, now_ms)
 
-    def _hand_over(self, step: Step, batch: Batch) -> None:
+    def _hand_over(self, step: Step, batch: Batch, rejections: Rejections) -> None:
         target = self._targets[id(step)]
         if isinstance(target, Joining):
-            known = batch.having(batch.frame.filter(pl.col(KEY).is_not_null()))
-            self._dropped[NULL_KEY] += len(batch) - len(known)
-            joined = target.matched(known.frame, known.selected())
-            if joined is not None:
-                self._runner.run(step, joined)
+            self._runner.run(step, target.matched(batch, rejections), rejections)
             return
         if isinstance(target, Carried):
-            target.add(batch)
+            target.add(batch, rejections)
             return
-        parts = target.aggregator.partial(batch)
-        self._dropped.update({LATE: parts.late, NULL_KEY: parts.without_key})
-        target.add(parts.frame)
+        for parts in rejections.attempt(batch, partial(self._partial, target.aggregator)):
+            for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
+                if len(origins):
+                    rejections.count(reason, origins)
+            if len(parts.future):
+                rejections.future(parts.future)
+            frame = parts.frame
+            partitions, offsets = self._locate(frame.drop_in_place(ORIGIN).to_numpy())
+            records = frame.drop_in_place(RECORDS).cast(pl.Int64)
+            target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
+
+    def _partial(self, aggregator: Aggregator, batch: Batch) -> Partials:
+        """A reduce that raises is left to the table, which meets each record in its order and can name it."""
+        if not aggregator.what.reduces:
+            return aggregator.partial(batch)
+        if not self.policy.source.tolerant:
+            with suppress(Exception):
+                return aggregator.partial(batch)
+        return aggregator.partial(batch, separate=True)
+
+
+class StreamReader:
+    """One stream in one source partition: decodes its records, finds their time and runs its steps."""
+
+    def __init__(self, place: tuple[str, int], flow: Flow, time: StreamTime, warned: set[str]) -> None:
+        self.flow = flow
+        self.time = time
+        self._place = place
+        self._field = flow.policy.source.timestamp
+        self._format = ValueFormat(flow.root.value)
+        self._projection = projection_of(flow.root)
+        self._warned = warned  # topics whose timestamps look like seconds
+
+    def feed(self, records: Records) -> None:
+        def original(at: int) -> Original:
+            offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
+            return Original(*self._place, offset, records.keys[at], records.values[at], timestamp)
+
+        rejections = Rejections(self.flow.policy, len(records), original)
+        batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
+        if batch is not None:
+            partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
+            self.flow.run(batch, rejections, partitions, records.offsets)
+
+    def _projected(self, records: Records) -> Batch | None:
+        """A batch with nothing but the columns that the steps need; None where whole values have to be decoded."""
+        if self._projection is None or records.lines is None:
+            return None
+        columns = self._projection.read(records.lines, len(records))
+        if columns is None:
+            return None
+        timestamps = records.timestamps if self._field is None else columns[self._field].to_numpy()
+        if not _are_valid(timestamps):
+            return None
+        return Batch(self._frame(records.keys, timestamps).hstack(list(columns.values())), self.flow.root.value, ())
+
+    def _decoded(self, records: Records) -> Batch | None:
+        """A batch of whole values; None if a record is at fault."""
+        rows = None if records.lines is None else self._format.decode_lines(records.lines, len(records))
+        timestamps = records.timestamps
+        try:
+            if rows is None:
+                if None in records.values:
+                    return None
+                rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
+            if self._field is not None:
+                timestamps = np.fromiter(map(attrgetter(self._field), rows), np.int64, len(rows))
+        except (Broken, TypeError, OverflowError):
+            return None
+        if not _are_valid(timestamps):
+            return None
+        return Batch(self._frame(records.keys, timestamps), self.flow.root.value, rows)
+
+    def _one_by_one(self, records: Records, rejections: Rejections) -> Batch | None:
+        rows, places, times, nulls = [], [], [], []
+        for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
+            if value is None:
+                nulls.append(place)
+                continue
+            try:
+                (row,) = self._format.decode([value])
+                times.append(_checked(time if self._field is None else getattr(row, self._field)))
+            except (Broken, ValueError) as error:
+                rejections.fail(place, error)
+                continue
+            rows.append(row)
+            places.append(place)
+        rejections.count(NULL_VALUE, nulls)
+        if not rows:
+            return None
+        frame = self._frame(records.keys[places], np.asarray(times, np.int64))
+        return Batch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
+
+    def _frame(self, keys: pl.Series, timestamps: Times) -> pl.DataFrame:
+        """The columns that every batch has."""
+        topic = self._place[0]
+        if int(timestamps[0]) in _SECONDS and topic not in self._warned:
+            self._warned.add(topic)
+            logger.warning("%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0])
+        numbers = np.arange(len(keys), dtype=np.uint32)
+        return pl.DataFrame(
+            {KEY: keys, TIME: timestamps, STREAM_TIME: self.time.see(timestamps), ROW: numbers, ORIGIN: numbers}
+        )
+
+
+def _are_valid(timestamps: Times) -> bool:
+    return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # negative ones are huge without their sign
+
+
+def _checked(timestamp: int | None) -> int:
+    if not isinstance(timestamp, int) or not 0 <= timestamp <= _LAST_MS:
+        raise ValueError(f"the timestamp is {timestamp}, not a time in milliseconds since 1970")
+    return timestamp
 
 
 class SourceTask:
-    def __init__(
-        self,
-        place: tuple[str, int],
-        flows: Sequence[Flow],
-        times: str,
-        copies: Sequence[TableCopy],
-        dropped: Counter[str],
-        write: Write,
-    ) -> None:
-        self._write = write
-        self._place = place
-        self._flows = flows
+    def __init__(self, streams: Sequence[StreamReader], copies: Sequence[TableCopy]) -> None:
+        self._streams = streams
         self._copies = copies
-        self._dropped = dropped
-        self._formats = [ValueFormat(flow.root.value) for flow in flows]
-        self._projections = [projection_of(flow.root) for flow in flows]
-        known = [int(time) if time else None for time in times.split(",")] if times else []
-        self._times = [StreamTime(known[index] if index < len(known) else None) for index in range(len(flows))]
 
     def feed(self, records: Records) -> None:
         for copy in self._copies:
             copy.feed(records)
-        for flow, form, projection, time in zip(
-            self._flows, self._formats, self._projections, self._times, strict=True
-        ):
-            batch = self._projected(records, flow.root, projection, time) or self._batch(records, flow.root, form, time)
-            if batch is None:
-                continue
-            try:
-                flow.run(batch)
-            except WriteFailed:
-                raise
-            except Exception as error:  # a user's function may raise anything
-                raise failed(self._place, f"{records.offsets[0]} to {records.offsets[-1]}", error) from error
+        for stream in self._streams:
+            stream.feed(records)
 
-    def wait(self, now_ms: int) -> None:
-        for time in self._times:
-            time.wait(now_ms)
+    def wait(self, now_ms: int | None) -> None:
+        if now_ms is not None:
+            for stream in self._streams:
+                stream.time.wait(now_ms)
         for copy in self._copies:
             copy.read_to_the_end()
 
     def commit(self, now_ms: int) -> None:
-        for flow, time in zip(self._flows, self._times, strict=True):
-            flow.commit(time.time, now_ms)
+        for stream in self._streams:
+            stream.flow.commit(stream.time.progress(), now_ms)
 
     def times(self) -> str:
-        return ",".join(str(time.time) if time.time > EMPTY else "" for time in self._times)
-
-    def _projected(self, records: Records, root: Step, projection: Projection | None, time: StreamTime) -> Batch | None:
-        """A batch with nothing but the columns that the steps need; None where whole values have to be decoded."""
-        if projection is None or records.lines is None:
-            return None
-        columns = projection.read(records.lines, len(records))
-        if columns is None:
-            return None
-        assert isinstance(root.what, Source)
-        timestamps = records.timestamps if root.what.timestamp is None else columns[root.what.timestamp].to_numpy()
-        return Batch(_frame(records, timestamps, time).hstack(list(columns.values())), root.value, ())
-
-    def _batch(self, records: Records, root: Step, form: ValueFormat, time: StreamTime) -> Batch | None:
-        what = root.what
-        assert isinstance(what, Source)
-        rows = None if records.lines is None else form.decode_lines(records.lines, len(records))
-        if rows is None:
-            records, rows = self._one_by_one(records, form, what)
-        if not rows:
-            return None
-        timestamps = records.timestamps
-        if what.timestamp is not None:
-            timestamps = np.fromiter(map(attrgetter(what.timestamp), rows), np.int64, len(rows))
-        return Batch(_frame(records, timestamps, time), root.value, rows)
-
-    def _one_by_one(self, records: Records, form: ValueFormat, what: Source) -> tuple[Records, list[Any]]:
-        """Records whose values can be decoded, and these. Raises TaskFailed."""
-        values = records.values
-        if None in values:
-            present = [index for index, value in enumerate(values) if value is not None]
-            self._dropped[NULL_VALUE] += len(values) - len(present)
-            records = records.only(present)
-        try:
-            return records, form.decode(records.values)  # type: ignore[arg-type]  # no null is left
-        except Broken as first:
-            if what.dead_letters is None and what.errors != "skip":
-                raise failed(self._place, records.offsets[first.index], first, _SKIPPING) from None
-        rows, broken = form.sort_out(records.values)  # type: ignore[arg-type]
-        if what.dead_letters is not None:
-            for each in broken:
-                self._bury(records, each, what.dead_letters)
-        self._dropped[BROKEN] += len(broken)
-        gone = {each.index for each in broken}
-        return records.only([at for at in range(len(records)) if at not in gone]), rows
-
-    def _bury(self, records: Records, broken: Broken, topic: str) -> None:
-        """Write a record to the dead letters, with the headers that Kafka Streams gives it."""
-        at, (source, partition) = broken.index, self._place
-        reasons = {"exception": "Broken", "message": str(broken), "topic": source, "partition": partition}
-        told = {**reasons, "offset": records.offsets[at]}
-        headers: Headers = [(f"__streams.errors.{name}", str(text)) for name, text in told.items()]
-        self._write(topic, records.keys[at], records.values[at], int(records.timestamps[at]), headers=headers)
+        return ",".join(stream.time.encode() for stream in self._streams)
 
 
 class MergeTask:
     def __init__(self, table: Table) -> None:
         self._table = table
         self._format = PartsFormat(table.aggregator)
-        self._changed = False
 
     def feed(self, records: Records) -> None:
-        self._table.add(self._format.decode(_split(records, self._table.times).values))  # type: ignore[arg-type]
-        self._changed = True
+        try:
+            parts = self._format.decode(_split(records, self._table.times).values)  # type: ignore[arg-type]
+            self._table.aggregator.check(parts)
+        except (msgspec.ValidationError, Broken) as error:
+            raise self._table.mismatch(f"a value in its repartition topic has another type: {error}") from None
+        self._table.add(parts)
 
-    def wait(self, now_ms: int) -> None:
+    def wait(self, now_ms: int | None) -> None:
         """Time comes from the source partitions."""
 
     def commit(self, now_ms: int) -> None:
-        if self._changed:
-            self._table.keep_times()
-            self._changed = False
-        self._table.commit(self._table.times.least, now_ms)
+        self._table.commit(self._table.times.progress(), now_ms)
 
     def times(self) -> str:
         return ""
@@ -222,7 +263,7 @@ class LookupTask:
             lookup.put(zip(keys, records.values, strict=True))
             lookup.offset = int(records.offsets[-1]) + 1
 
-    def wait(self, now_ms: int) -> None: ...
+    def wait(self, now_ms: int | None) -> None: ...
 
     def commit(self, now_ms: int) -> None: ...
 
@@ -231,54 +272,60 @@ class LookupTask:
 
 
 class JoinTask:
-    def __init__(self, place: tuple[str, int], joining: Joining, flow: Flow, left: Step, times: str) -> None:
-        self._place = place
+    def __init__(self, name: str, joining: Joining, flow: Flow, left: Step, times: str) -> None:
+        self._name = name
         self._joining = joining
         self._flow = flow
+        self._value = left.value
         self._left = ValueFormat(left.value)
         self._times = SourceTimes()
-        self._least = int(times) if times else UNKNOWN  # until every source partition was heard of again
+        self._shown = int(times) if times else UNKNOWN  # until every source partition was heard of again
 
     def feed(self, records: Records) -> None:
         records = _split(records, self._times)
         if not len(records):
             return
+        carried = [decode_carried(value or b"") for value in records.values]
         try:
-            batch = self._joining.join(records, self._left)
-            if batch is not None:
-                self._flow.run(batch)
-        except Broken as broken:
-            raise failed(self._place, records.offsets[broken.index], broken) from None
-        except WriteFailed:
-            raise
-        except Exception as error:  # a user's function may raise anything
-            raise failed(self._place, f"{records.offsets[0]} to {records.offsets[-1]}", error) from error
+            rows = self._left.decode([each.value for each in carried])
+        except Broken:
+            rows = None
+        keys = [None if key == NO_KEY else key for key in records.keys.to_list()]
+        written = zip(carried, records.timestamps.tolist(), strict=True)
+        times = [time if each.timestamp is None else each.timestamp for each, time in written]
+        topic = self._flow.policy.source.topic
 
-    def wait(self, now_ms: int) -> None:
+        def original(at: int) -> Original:
+            return Original(topic, carried[at].partition, carried[at].offset, keys[at], carried[at].value, times[at])
+
+        rejections = Rejections(self._flow.policy, len(records), original)
+        stream_times = np.asarray([each.stream_time for each in carried], np.int64)
+        own = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
+        frame = pl.DataFrame(own).with_columns(numbered(ORIGIN, len(keys)))
+        if rows is None:
+            rows, broken = self._left.sort_out([each.value for each in carried])
+            if not self._flow.policy.source.tolerant:
+                where = original(broken[0].index)
+                reason = f"the record of {topic}-{where.partition}, offset {where.offset} has another type"
+                raise StateMismatch(self._name, f"{reason}: {broken[0]}")
+            for each in broken:
+                rejections.fail(each.index, each)
+            frame = frame.filter(~pl.col(ORIGIN).is_in([each.index for each in broken]))
+        batch = Batch(frame.with_columns(numbered(ROW, len(rows))), self._value, rows)
+        partitions = np.asarray([each.partition for each in carried], np.int64)
+        offsets = np.asarray([each.offset for each in carried], np.int64)
+        self._flow.run(self._joining.matched(batch, rejections), rejections, partitions, offsets)
+
+    def wait(self, now_ms: int | None) -> None:
         """Time comes from the source partitions."""
 
     def commit(self, now_ms: int) -> None:
-        self._least = max(self._least, self._times.least)
-        self._flow.commit(self._least, now_ms)
+        shown, closing, idle = self._times.progress()
+        self._shown = max(self._shown, shown)
+        self._flow.commit(Progress(self._shown, max(self._shown, closing), idle), now_ms)
 
     def times(self) -> str:
-        return str(self._least) if self._least > EMPTY else ""
-
-
-def _frame(records: Records, timestamps: Times, time: StreamTime) -> pl.DataFrame:
-    """The columns that every batch has."""
-    return pl.DataFrame(
-        {
-            KEY: records.keys,
-            TIME: timestamps,
-            STREAM_TIME: time.see(timestamps),
-            ROW: np.arange(len(records), dtype=np.uint32),
-        }
-    )
-
-
-def failed(place: tuple[str, int], offsets: object, error: Exception, hint: str = "") -> TaskFailed:
-    return TaskFailed(f"{place[0]}-{place[1]}, offset {offsets}: {error or type(error).__name__}{hint}")
+        return "" if self._shown == UNKNOWN else str(self._shown)
 
 
 def _split(records: Records, times: SourceTimes) -> Records:

@@ -43,6 +43,11 @@ def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
     return partitions
 
 
+def topic_ids(cluster: Cluster, plan: Plan) -> dict[str, str]:
+    """The id of each topic that the program reads, after `prepare`."""
+    return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.own_topics}))}
+
+
 def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
     """How many partitions both sides have: as many, so that a key's partitions go to the same process."""
     found = {}
@@ -66,10 +71,8 @@ def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) ->
 def reset(cluster: Cluster, plan: Plan) -> list[str]:
     """Delete the program's own topics and its positions, so that it begins anew; the names of what was deleted."""
     deleted = []
-    own = [topic for table in plan.tables.values() for topic in (table.repartition, table.changelog)]
-    own += [topic for join in plan.joins.values() for topic in (join.repartition, join.table if join.copied else "")]
-    for topic in own:
-        if topic and _exists(cluster, topic):
+    for topic in plan.own_topics:
+        if _exists(cluster, topic):
             cluster.delete_topic(topic)
             deleted.append(topic)
     if any(group.name == plan.app for group in cluster.groups()):

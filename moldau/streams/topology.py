@@ -7,11 +7,13 @@ Everything wrong in a program is found here, before it runs: fields, types, name
 
 from __future__ import annotations
 
+import inspect
 import re
 import typing
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -25,6 +27,11 @@ KEY_FIELD = "key"
 WINDOW_START = "window_start"
 WINDOW_END = "window_end"
 REDUCED = "\0reduced"  # the only column of a reduce: encoded values
+
+IDLE = timedelta(seconds=5)
+AHEAD = timedelta(hours=1)
+REVISE_FOR = timedelta(hours=24)
+REVISE_BYTES = 64 << 20
 
 # Topics are made of these names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
@@ -53,8 +60,15 @@ class Source:
     topic: str
     timestamp: str | None
     errors: str
-    dead_letters: str | None = None  # the topic that gets what cannot be decoded
+    dead_letters: str | None = None  # the topic that gets what cannot be processed
     partitioned_by_key: bool = False
+    idle_ms: int | None = milliseconds(IDLE, "idle")
+    ahead_ms: int = milliseconds(AHEAD, "ahead")
+
+    @property
+    def tolerant(self) -> bool:
+        """Whether the program continues after a record that fails."""
+        return self.errors == "skip" or self.dead_letters is not None
 
     def __str__(self) -> str:
         return f"read {self.topic}"
@@ -86,6 +100,8 @@ class Group:
     window: Tumbling | None
     grace_ms: int
     keep_ms: int = 0  # how long the results of a window can be asked for after its close
+    revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
+    revise_bytes: int = REVISE_BYTES
 
     @property
     def moves(self) -> bool:
@@ -168,14 +184,18 @@ class Stream:
                 raise TypeError(f"a filter needs a condition, and {predicate!r} is none")
         elif not callable(predicate):
             raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
+        else:
+            _require_sync(predicate, "the function of filter")
         return self._then(Filter(predicate), self._step.value)
 
     def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
         """A new value of each value. `value` is its type; it may stand in the function's annotation instead."""
+        _require_sync(function, "the function of map")
         return self._then(Map(function, many=False), _returned(function, value, many=False))
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
         """Any number of new values of each value. `value` is the type of one."""
+        _require_sync(function, "the function of flat_map")
         return self._then(Map(function, many=True), _returned(function, value, many=True))
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
@@ -225,15 +245,29 @@ class Grouped:
         self._register = register
         self._group = group
 
-    def window(self, window: Tumbling, grace: timedelta = timedelta(0), keep: timedelta | None = None) -> Grouped:
-        """Each window by itself. Its result is written once, when the window is over and `grace` has passed.
+    def window(
+        self,
+        window: Tumbling,
+        grace: timedelta = timedelta(0),
+        keep: timedelta | None = None,
+        *,
+        revise_for: timedelta = REVISE_FOR,
+        revise_bytes: int = REVISE_BYTES,
+    ) -> Grouped:
+        """Each window by itself. Its result is written when the window is over and `grace` has passed.
 
         For `keep` longer, queries find it; without it, as long as the window is.
+
+        A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
+        `revise_bytes` of such state in each partition of the table.
         """
         if self._group.window is not None:
             raise ValueError("these groups have a window already")
         keep_ms = window.size_ms if keep is None else milliseconds(keep, "keep")
-        group = Group(self._group.by, self._group.kinds, window, milliseconds(grace, "grace"), keep_ms)
+        if not isinstance(revise_bytes, int) or revise_bytes < 0:
+            raise ValueError(f"revise_bytes is a number of bytes, not {revise_bytes!r}")
+        budget = milliseconds(revise_for, "revise_for"), revise_bytes
+        group = Group(self._group.by, self._group.kinds, window, milliseconds(grace, "grace"), keep_ms, *budget)
         return Grouped(self._step, self._register, group)
 
     def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
@@ -256,6 +290,7 @@ class Grouped:
 
         It has to be associative: parts of a group are reduced first, and then their results.
         """
+        _require_sync(function, "the function of reduce")
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
         return self._table(Aggregation(name, self._group, aggregates, self._step.value), self._step.value)
 
@@ -293,6 +328,24 @@ def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
             todo += [(depth + 1, each) for each in reversed(step.next)]
 
 
+def calls_functions(step: Step) -> bool:
+    """Whether this step or one after it runs a user's function."""
+    return any(
+        isinstance(what, Map)
+        or (isinstance(what, Filter) and not isinstance(what.predicate, Expr))
+        or (isinstance(what, Aggregation) and what.reduces)
+        for what in (each.what for _, each in steps([step]))
+    )
+
+
+def _require_sync(function: object, role: str) -> None:
+    while isinstance(function, partial):
+        function = function.func
+    for each in (function, type(function).__call__):
+        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
+            raise TypeError(f"{role} must be a plain function, but {_name(function)} is an `async def`")
+
+
 def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: bool) -> ValueType:
     if not left.is_struct or not table.value.is_struct:
         raise TypeError("a join needs a msgspec.Struct on both sides")
@@ -303,7 +356,11 @@ def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: boo
     }
     if both := set(ours) & set(theirs):
         raise ValueError(f"both sides have a field {', '.join(sorted(both))}: prefix= tells the table's apart")
-    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", list({**ours, **theirs}.items())))
+    names = {field.name: field.encode_name for field in msgspec.structs.fields(left.type)}
+    names |= {prefix + field.name: prefix + field.encode_name for field in msgspec.structs.fields(table.value.type)}
+    if both := {name for name in names.values() if list(names.values()).count(name) > 1}:
+        raise ValueError(f"both sides write a field {', '.join(sorted(both))}: prefix= tells the table's apart")
+    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", list({**ours, **theirs}.items()), rename=names))
 
 
 def _returned(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:

@@ -16,9 +16,9 @@ import logging
 import random
 import sys
 import time
-import uuid
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -36,15 +36,19 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import RecordBatch
 from moldau.streams.app import App
 from moldau.streams.engine import Engine, Partition
-from moldau.streams.errors import WriteFailed
+from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.identity import Identity
 from moldau.streams.options import Options, taken_out
 from moldau.streams.peers import announced
-from moldau.streams.records import columns
+from moldau.streams.records import Records, columns
+from moldau.streams.refusals import PERMANENT, Refusals, fingerprint
+from moldau.streams.rejections import Headers, Written
 from moldau.streams.snapshots import Extent, Snapshots
 from moldau.streams.stored import Log
-from moldau.streams.tables import Headers, Written
-from moldau.streams.topics import prepare, tombstones_kept_ms
-from moldau.streams.topology import Sink, steps
+from moldau.streams.stream_time import Clock
+from moldau.streams.topic_ids import TopicIds
+from moldau.streams.topics import prepare, tombstones_kept_ms, topic_ids
+from moldau.streams.topology import Sink, calls_functions, steps
 from moldau.worker.backoff import Backoff
 from moldau.worker.stopping import Stopping
 from moldau.worker.tracing import HEADER, Span, Tracer, tracer_of
@@ -58,6 +62,9 @@ _GRACE_S = 1.0  # for the client's own time-out, which says more
 _READ_S = 0.02
 _STILL_S = 1.0  # what was written into a program's own topics comes back sooner
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
+_PIECE_S = 0.1  # what a piece should take where users' functions run
+_FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
+_SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
 _ONCE_TRIES = 7  # in a row, some 12 seconds: who waits for the end wants to hear that there will be none
 
@@ -83,8 +90,7 @@ class Worker:
         self._snapshots = Snapshots(self.options.directory(app.name), self.options.snapshot_interval_ms)
         self._once = once
         self._tracer = tracer_of(app.name)
-        # One for all sessions: the next one ends at once what the last one has left open.
-        self._transactional_id = f"{app.name}-{uuid.uuid4()}"
+        self._refusals = Refusals()
         self.engine: Engine | None = None  # that runs now; for queries
         self._session: Session | None = None
 
@@ -99,13 +105,13 @@ class Worker:
         committed = {} if session is None else session.committed
         return {} if engine is None else {place: committed[place] for place in engine.moving() if place in committed}
 
-    def _rights(self) -> list[Right]:
+    def _rights(self, transactional_id: str) -> list[Right]:
         plan, prefix = self._plan, f"{self._plan.app}-"
         roots = [root for each in plan.sources.values() for root in each]
         outputs = [step.what.topic for _, step in steps(roots) if isinstance(step.what, Sink)]
         return [
             Right("read", GROUP, plan.app),
-            Right("write", TRANSACTIONAL_ID, self._transactional_id, prefix),
+            Right("write", TRANSACTIONAL_ID, transactional_id, prefix),
             *(Right("read", "topic", topic) for topic in [*plan.sources, *plan.table_sources]),
             *(Right("write", "topic", topic) for topic in outputs),
             *(
@@ -116,28 +122,40 @@ class Worker:
 
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also what goes on."""
-        require_rights(self.connection, self._rights())
+        # One for all sessions: the next one ends at once what the last one has left open.
+        with closing(Identity(self._plan.app, self.options.directory(self._plan.app))) as identity:
+            require_rights(self.connection, self._rights(identity.transactional_id))
+            self._run(identity)
+
+    def _run(self, identity: Identity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S, random.random)
         while not self._stopping.asked:
+            news = self._refusals.news
             try:
                 cluster = Cluster(self.connection)
                 partitions = prepare(cluster, self._plan)
                 self._snapshots.tombstones_ms = partial(tombstones_kept_ms, cluster)
+                ids = topic_ids(cluster, self._plan)
+                identity.remove_predecessor(self.connection)
                 session = Session(
                     self._plan.app,
                     self.connection,
                     self._stopping,
                     self.options,
                     self._snapshots,
-                    self._transactional_id,
+                    identity,
+                    self._refusals,
                     self._tracer,
                 )
                 session.once = self._once
                 self._session = session
-                self.engine = Engine(self._plan, partitions, session.write)
+                self.engine = Engine(self._plan, partitions, session.write, Clock(once=self._once), ids)
                 session.run(self.engine, self._plan.inputs, backoff.succeeded)
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
+                if self._refusals.news > news:
+                    logger.info("the broker rejected a record; repeating the transaction to find it")
+                    continue
                 wait_s = backoff.failed()
                 if self._once and backoff.tries == _ONCE_TRIES:
                     raise
@@ -158,7 +176,8 @@ class Session:
         stopping: Stopping,
         options: Options,
         snapshots: Snapshots,
-        transactional_id: str,
+        identity: Identity,
+        refusals: Refusals,
         tracer: Tracer | None = None,
     ) -> None:
         self._app = app
@@ -168,7 +187,9 @@ class Session:
         self._connection = connection
         client_id = announced(connection.settings.get("client.id", "moldau"), options.application_server)
         member = replace(connection, settings={**connection.settings, "client.id": client_id})
-        self._transactional_id = transactional_id
+        self._identity = identity
+        self._refusals = refusals
+        self._transactional_id = identity.transactional_id
         self._consumer: Consumer = member.consumer(
             {
                 "group.id": app,
@@ -177,13 +198,16 @@ class Session:
                 "isolation.level": "read_committed",
                 # The same partitions of a program's topics go to the same member.
                 "partition.assignment.strategy": "range",
+                "session.timeout.ms": _SESSION_TIMEOUT_MS,
+                "heartbeat.interval.ms": 1000,
                 "fetch.wait.max.ms": 100,
                 "queued.max.messages.kbytes": 1024,
             }
         )
         self._producer: Producer = connection.producer(
             {
-                "transactional.id": transactional_id,
+                "transactional.id": identity.transactional_id,
+                "on_delivery": refusals.delivered,
                 "transaction.timeout.ms": _TRANSACTION_TIMEOUT_MS,
                 "partitioner": "murmur2_random",
                 "compression.type": "lz4",
@@ -193,7 +217,11 @@ class Session:
         )
         self._reader = BulkReader(connection)
         self._parts: deque[Part] = deque()  # read and not yet fed
+        self._rest: Records | None = None  # of the first part, which is fed in pieces
+        self._piece: dict[Partition, int] = {}  # how many records are fed at once
+        self._has_functions = False
         self._engine: Engine
+        self._ids: TopicIds
         self._assigned: list[Partition] | None = None  # a new share, not begun with yet
         self._open: set[Partition] = set()
         self._waiting: dict[Partition, int] = {}  # joins whose table is not read yet, and where they will begin
@@ -223,8 +251,14 @@ class Session:
         headers: Headers | None = None,
         written: Written | None = None,
     ) -> None:
-        """For the engine: a record of the transaction that is open, or begins with it. Raises WriteFailed."""
-        delivered = None if written is None else _offset_told(written)
+        """For the engine: a record of the open transaction, or of a new one. Raises WriteFailed, Unwritable."""
+        delivered = self._refusals.delivered if written is None else _offset_told(written, self._refusals)
+        suspect = None
+        if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
+            if reason := self._refusals.reason(found, timestamp):
+                raise Unwritable(f"topic {topic} rejects the record: {reason}")
+            suspect = found
+            self._flush()
         if self._tracer is not None:
             headers = [*(headers or ()), (HEADER, self._traced(()).traceparent)]
         try:
@@ -236,15 +270,35 @@ class Session:
                     self._producer.produce(
                         topic, value, key, partition, on_delivery=delivered, timestamp=timestamp or 0, headers=headers
                     )
-                    return
+                    break
                 except BufferError:
                     self._producer.poll(0.1)
         except KafkaException as error:
+            if error.args[0].code() in PERMANENT:
+                raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
             raise WriteFailed(f"{topic}: {error}") from error
+        if suspect is not None:
+            self._flush(suspect, timestamp)
+
+    def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
+        """Wait for the broker's verdict on what was written. `alone`: the fingerprint, if that is one record."""
+        self._refusals.take_error()
+        try:
+            left = self._producer.flush(_ANSWER_S)
+        except KafkaException as error:
+            raise WriteFailed(str(error)) from error
+        if rejected := self._refusals.take_error():
+            if alone is not None:
+                self._refusals.reject(alone, timestamp, rejected)
+            raise WriteFailed(rejected.str())
+        if left:
+            raise WriteFailed("the broker does not respond")
 
     def run(self, engine: Engine, topics: list[str], committed: Any) -> None:
         """Until a stop is asked for, or something goes wrong. `committed` is called after each commit."""
         self._engine = engine
+        self._ids = TopicIds(engine.plan, engine.topic_ids)
+        self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
         clean = False
         try:
             with naming("write", TRANSACTIONAL_ID, self._transactional_id):
@@ -297,20 +351,38 @@ class Session:
                 )
                 self._reader.seek({key: first})
         if self._parts:
-            part = self._parts.popleft()
-            self._fed = True
+            self._feed()
+
+    def _feed(self) -> None:
+        """Feed the first part, or as much of it as users' functions get through in a short time."""
+        part = self._parts[0]
+        place, records = part[:2], self._rest
+        self._fed = True
+        if records is None:
             if self._tracer is not None:
                 self._traced(value for each in part.records() for name, value in each.headers if name == HEADER)
             records = columns(part)
-            if len(records):
-                self._engine.feed(part.topic, part.partition, records)
+        size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
+        if size < len(records):
+            records, self._rest = records.slice(0, size), records.slice(size, len(records))
+            self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
+        else:
+            self._rest = None
+            self._parts.popleft()
+        if len(records):
+            self._engine.clock.now_ms = time.time_ns() // 1_000_000
+            began_s = time.monotonic()
+            self._engine.feed(*place, records)
+            fitting = int(len(records) * _PIECE_S / max(time.monotonic() - began_s, 1e-6))
+            self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
 
     def _commit(self) -> bool:
         """One transaction of everything since the last one; whether there was something."""
         now_ms = time.time_ns() // 1_000_000
         reached = {**self._reader.positions, **{part[:2]: part.position for part in reversed(self._parts)}}
         for place in self._open & self._reader.drained() - {part[:2] for part in self._parts}:
-            self._engine.wait(*place, now_ms)
+            self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
+        self._engine.clock.now_ms = now_ms
         self._engine.commit(now_ms)
         if not self._fed and not self._in_transaction:
             return False
@@ -318,7 +390,9 @@ class Session:
             self._producer.begin_transaction()
             self._in_transaction = True
         positions = [
-            TopicPartition(topic, partition, position, metadata=self._engine.times(topic, partition))
+            TopicPartition(
+                topic, partition, position, metadata=self._ids.metadata(topic, self._engine.times(topic, partition))
+            )
             for (topic, partition), position in reached.items()
             if (topic, partition) in self._open
         ]
@@ -358,6 +432,7 @@ class Session:
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         consumer.assign(partitions)
+        self._identity.joined(self.member)
         consumer.pause(partitions)  # the bulk reader has them
         self._assigned = [(each.topic, each.partition) for each in partitions]
         # Now, not in `_begin`: the next share may hold it again, when others have gone on with it.
@@ -376,6 +451,8 @@ class Session:
 
     def _give_up(self, gone: set[Partition]) -> None:
         self._reader.forget(gone)
+        if self._parts and self._parts[0][:2] in gone:
+            self._rest = None
         self._parts = deque(part for part in self._parts if part[:2] not in gone)
         for place in gone:
             self._engine.close(*place)
@@ -398,13 +475,14 @@ class Session:
             )
         asked = [TopicPartition(topic, partition) for topic, partition in new]
         known = self._consumer.committed(asked, _ANSWER_S)
+        times = {place: self._ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in new}
         state = self._read_logs({log for each in logs.values() for log in each})
         if state is None:
             return
         first = self._reader.offsets(new, EARLIEST)
         for place, found in zip(new, known, strict=True):
-            self._engine.open(*place, found.metadata or "", {log[0]: state[log] for log in logs[place]})
+            self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
             self._waiting[place] = first[place] if found.offset == OFFSET_INVALID else found.offset
             if self._engine.is_replayed(place[0]):
                 self._waiting[place] = state[place].end
@@ -450,12 +528,15 @@ class Session:
             logger.debug("the last transaction was not aborted: %s", error)
         self._is_ours = False  # no commit when the group takes the partitions back
         self._consumer.close()
+        with suppress(KafkaException):
+            self._producer.poll(0)  # the reports of rejected records
 
 
-def _offset_told(written: Written) -> Callable[[object, Message], None]:
+def _offset_told(written: Written, refusals: Refusals) -> Callable[[Any, Message], None]:
     """A delivery report that tells an offset."""
 
-    def delivered(error: object, message: Message) -> None:
+    def delivered(error: Any, message: Message) -> None:
+        refusals.delivered(error, message)
         if error is None:
             written(message.offset() or 0)
 

@@ -68,7 +68,7 @@ def test_a_join_is_a_look_up_for_each_record(deeds: list[Any], how: str, stream_
             users[key] = detail
         else:
             driver.send("views", View(key, str(number)), key=key, partition=-1 if stream_stays else detail)
-            if key is not None and (users.get(key) or how == "left"):
+            if users.get(key) or how == "left":
                 expected.append({"user": key, "page": str(number), "country": users.get(key)})
     assert [record.json() for record in driver.read("joined")] == expected
     assert not (stream_stays and driver.read("test-users-join-repartition"))
@@ -97,7 +97,7 @@ def test_windows_behind_a_join_close_by_the_time_of_the_sources(stays: bool, par
         driver.send("views", View(user, "/"), key=user, at=number * 100, partition=number % partitions)
     driver.restart()
     driver.send("views", View("ann", "/"), key="ann", at=0, partition=0)  # late
-    driver.advance(timedelta(seconds=2))
+    driver.advance(timedelta(seconds=5))
     results = {
         (row["country"], row["window_start"]): row["n"] for row in (each.json() for each in driver.read("results"))
     }

@@ -9,6 +9,7 @@ from moldau.streams.moving import TableCopy, Times
 from moldau.streams.plan import JoinPlan
 from moldau.streams.records import from_lists
 from moldau.streams.stored import SourceTimes
+from moldau.streams.stream_time import Progress
 from moldau.streams.topology import Group
 from moldau.streams.windows import tumbling
 
@@ -21,11 +22,11 @@ def test_times_are_told_where_they_close_a_window() -> None:
 
     def write(topic: str, key: bytes | None, value: bytes | None, timestamp: Any = None, partition: int = -1) -> None:
         heard.take(value or b"")
-        told.append((partition, heard.least))
+        told.append((partition, heard.progress().shown))
 
     times = Times("moved", (0, 1), 2, [SECONDS], write)
     for time, now_ms in ((1400, 0), (1499, 1), (1500, 2), (2499, 3), (2499, 20_000)):
-        times.tell(time, now_ms)
+        times.tell(Progress(time, time), now_ms)
     assert told == [(0, 1400), (1, 1400), (0, 1500), (1, 1500), (0, 2499), (1, 2499)]
 
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, col, count, max, mean, min, sum
-from moldau.streams.batch import KEY, ROW, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, Batch
 from moldau.streams.partials import Aggregator
 from moldau.streams.schema import value_type
 
@@ -35,11 +35,11 @@ def aggregator(build: Callable[[Any], object]) -> Aggregator:
 def batch(rows: list[Row]) -> Batch:
     times = np.zeros(len(rows), np.int64)
     own = {KEY: pl.Series([None] * len(rows), dtype=pl.Binary), TIME: times, STREAM_TIME: times, ROW: range(len(rows))}
-    return Batch(pl.DataFrame(own), value_type(Row), rows)
+    return Batch(pl.DataFrame({**own, ORIGIN: own[ROW]}), value_type(Row), rows)
 
 
 def result(found: Aggregator, cuts: list[list[Row]]) -> list[tuple[Any, ...]]:
-    return found.finish(found.merge([found.partial(batch(rows)).frame for rows in cuts])).rows()
+    return found.finish(found.merge([found.partial(batch(rows)).frame.select(found.columns) for rows in cuts])).rows()
 
 
 @settings(max_examples=30, deadline=None)

@@ -9,20 +9,25 @@ import msgspec
 import polars as pl
 
 from moldau.streams import App, count, max, sum, tumbling
-from moldau.streams.partials import Aggregator
+from moldau.streams.closings import Closing
+from moldau.streams.partials import PROVENANCE, Aggregator
 from moldau.streams.stored import (
     SHAPE_KEY,
     TIMES_KEY,
+    CarriedRecord,
     ChangelogFormat,
+    Checkpoint,
     PartsFormat,
     SourceTimes,
+    closing_record,
     decode_carried,
     encode_carried,
     encode_time,
     marked_read,
     read_mark,
+    restored_checkpoint,
 )
-from moldau.streams.stream_time import UNKNOWN
+from moldau.streams.stream_time import UNKNOWN, Progress
 
 
 class Row(msgspec.Struct):
@@ -47,7 +52,7 @@ def state() -> pl.DataFrame:
 
 def test_the_changelog_rebuilds_the_state() -> None:
     form = ChangelogFormat(aggregator())
-    records = [*form.rows(state()), (TIMES_KEY, SourceTimes().encode()), (SHAPE_KEY, b"shape")]
+    records = [*form.rows(state()), (TIMES_KEY, msgspec.msgpack.encode(Checkpoint())), (SHAPE_KEY, b"shape")]
     assert form.restored(records).rows() == ROWS
     closed = [(key, None) for key in form.closed(state().head(1))]
     assert form.restored([*records, *closed]).rows() == ROWS[1:]
@@ -56,22 +61,34 @@ def test_the_changelog_rebuilds_the_state() -> None:
 def test_its_bytes() -> None:
     first = next(iter(ChangelogFormat(aggregator()).rows(state())))
     assert first == (b"\x93\xcd\x03\xe8\xa2\xc3\xbc\xfb", b"\x93\x03\xcb\x7f\xf0\0\0\0\0\0\0\xa1x")
+    assert TIMES_KEY == b"\xa5times"
+    assert encode_time(0, 2, Progress(5, 6, idle=True)) == b"\x96\x04\0\x02\x05\x06\xc3"
+    records = {
+        TIMES_KEY: b"\x83\xa8expected\x01\xa5shown\x81\0\x05\xacfinal_before\0",
+        b"\xa8closed:7": b"\x93\x01\x02\x03",
+    }
+    assert closing_record(7, Closing(1, 2, 3)) in records.items()
+    assert restored_checkpoint(records, b"") == Checkpoint(1, {0: 5}, 0, revisable={7: Closing(1, 2, 3)})
+
+
+def test_the_earlier_forms_are_read() -> None:
+    assert restored_checkpoint({TIMES_KEY: b"\x92\x02\x82\0\x05\x01\xc0"}, b"") == Checkpoint(2, {0: 5, 1: 5})
     times = SourceTimes()
-    times.take(encode_time(0, 2, 5))
-    assert times.least == UNKNOWN
-    times.take(encode_time(1, 2, None))
-    assert (TIMES_KEY, times.encode()) == (b"\xa5times", b"\x92\x02\x82\0\x05\x01\xc0")
-    again = SourceTimes()
-    again.restore(times.encode())
-    assert again.least == times.least == 5
+    times.take(b"\x94\x02\0\x02\x05")
+    times.take(b"\x94\x02\x01\x02\xc0")
+    assert times.progress() == Progress(UNKNOWN, 5)
+    part = msgspec.msgpack.encode((1, 1000, "ü", -5, 3, math.inf, "x"))
+    assert PartsFormat(aggregator()).decode([part]).rows() == [(*ROWS[0], 1, -1, -1)]
+    assert decode_carried(b"\x92\xfb\xc4\x01x") == CarriedRecord(-5, b"x")
 
 
 def test_parts_on_their_way() -> None:
     form = PartsFormat(aggregator())
-    records = list(form.encode(state()))
-    assert form.decode(value for _, value in records).rows() == ROWS
+    parts = state().with_columns(pl.lit(7).alias(name) for name in PROVENANCE)
+    records = list(form.encode(parts))
+    assert form.decode(value for _, value in records).rows() == parts.rows()
     assert records[0][0] == '["ü",-5]'.encode()
-    assert decode_carried(encode_carried(-5, b"x")) == (-5, b"x")
+    assert encode_carried(CarriedRecord(1, b"x", 2, 3, 4)) == b"\x95\x01\xc4\x01x\x02\x03\x04"
 
 
 def test_marks_in_tables() -> None:
@@ -83,7 +100,7 @@ def test_marks_in_tables() -> None:
 def test_times_wait_for_partitions_that_were_added() -> None:
     times = SourceTimes()
     least = []
-    for told in ((0, 2, 5), (1, 2, 6), (3, 4, 7), (0, 2, 8), (2, 4, 9)):
-        times.take(encode_time(*told))
-        least.append(times.least)
+    for partition, partitions, time in ((0, 2, 5), (1, 2, 6), (3, 4, 7), (0, 2, 8), (2, 4, 9)):
+        times.take(encode_time(partition, partitions, Progress(time, time)))
+        least.append(times.progress().shown)
     assert least == [UNKNOWN, 5, UNKNOWN, UNKNOWN, 6]

@@ -1,28 +1,41 @@
-"""Stream time: the latest timestamp so far, and the clock's speed in between."""
+"""Stream time: the latest timestamp so far, and idleness."""
 
 from __future__ import annotations
 
 import numpy as np
 
-from moldau.streams.stream_time import EMPTY, StreamTime
+from moldau.streams.stream_time import FUTURE, UNKNOWN, Clock, Progress, StreamTime, combined
+from moldau.streams.topology import Source
+
+SOURCE = Source("in", None, "stop", ahead_ms=100)
 
 
 def test_it_never_goes_back() -> None:
-    time = StreamTime(5)
+    time = StreamTime(SOURCE, Clock(), "5")
     assert time.see(np.array([3, 9, 7])).tolist() == [5, 9, 9]
     assert time.see(np.array([1])).tolist() == [9]
 
 
-def test_it_runs_on_while_nothing_comes() -> None:
-    time = StreamTime(None)
-    time.wait(1000)
-    time.wait(9000)
-    assert (time.time, time.known) == (EMPTY, None)
+def test_no_record_moves_it_beyond_the_clock() -> None:
+    time = StreamTime(SOURCE, Clock(now_ms=50))
+    assert time.see(np.array([151, 10, 150, 20])).tolist() == [FUTURE, 10, 50, 50]
+
+
+def test_the_clock_closes_windows_but_shows_nothing() -> None:
+    time = StreamTime(SOURCE, Clock())
     time.see(np.array([100]))
-    time.wait(9000)  # from when on nothing came
-    time.wait(9030)
-    time.wait(9020)  # a clock that was set back
-    assert time.known == 130
+    time.wait(9000)
+    time.wait(13_999)
+    assert time.progress() == Progress(100, 100)
+    time.wait(14_000)
+    assert time.progress() == Progress(100, 5100, idle=True)
     time.see(np.array([110]))
-    time.wait(9500)
-    assert time.known == 130
+    assert time.progress() == Progress(110, 110)
+
+
+def test_with_once_only_an_empty_partition_is_idle() -> None:
+    times = [StreamTime(SOURCE, Clock(once=True), stored) for stored in ("", "100")]
+    for time in times:
+        time.wait(0)
+        time.wait(60_000)
+    assert combined([time.progress() for time in times]) == Progress(UNKNOWN, 100)

@@ -58,10 +58,11 @@ def test_windows_wait_for_a_partition_that_was_not_read_yet() -> None:
         engine.open("words", partition, "", {})
     engine.feed("words", 0, from_lists([None], [b"a"], [9000], [0]))
     engine.commit(1)
-    assert heard.least == UNKNOWN
+    assert heard.progress().closing == UNKNOWN
     engine.wait("words", 1, 2)  # it was read to its end, and there was nothing
-    engine.commit(2)
-    assert heard.least == 9000
+    engine.wait("words", 1, 5002)
+    engine.commit(5002)
+    assert heard.progress().closing == 9000
 
 
 def test_what_the_cluster_refuses_is_no_fault_of_the_program() -> None:

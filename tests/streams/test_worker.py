@@ -52,7 +52,7 @@ class View(msgspec.Struct):
 def program() -> App:
     app = App("test")
     words = app.stream("words", value=str)
-    # Time runs on while nothing comes: with this grace no pause of the machine makes a record late.
+    # With this grace no pause of the machine closes a window, so that no result is revised.
     windows = words.group_by("value").window(tumbling(timedelta(milliseconds=100)), grace=timedelta(hours=1))
     windows.aggregate("counts", n=count()).to("counts")
     return app

@@ -12,7 +12,7 @@ import msgspec
 from moldau.streams import App, count, sum, tumbling
 
 WINDOW_MS = 1000
-GRACE = timedelta(hours=1)  # time runs on while nothing comes: no pause makes a record late
+GRACE = timedelta(hours=1)  # no pause closes a window, so that no result is revised
 
 
 class View(msgspec.Struct):

@@ -1,0 +1,61 @@
+"""Finds the records that the broker will never accept.
+
+The broker rejects a whole batch for one record, and that aborts the transaction. When the work is repeated, the records
+of that batch are sent one by one. A record that is rejected alone is not sent again: it fails as a bad record.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+from confluent_kafka import KafkaError, Message
+
+PERMANENT = frozenset(
+    {
+        KafkaError.MSG_SIZE_TOO_LARGE,
+        KafkaError.RECORD_LIST_TOO_LARGE,
+        KafkaError.INVALID_TIMESTAMP,
+        KafkaError.INVALID_RECORD,
+    }
+)
+_REMEMBERED_MAX = 200_000
+
+
+def fingerprint(topic: str | None, key: object, value: object) -> int:
+    return hash((topic, key or None, value or None))
+
+
+class Refusals:
+    """Outlives the sessions of a process. `news` counts what was learned."""
+
+    def __init__(self) -> None:
+        self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
+        self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by fingerprint and timestamp
+        self.news = 0
+        self._last: KafkaError | None = None
+
+    def delivered(self, error: KafkaError | None, message: Message) -> None:
+        """The producer's delivery report."""
+        if error is not None and error.code() in PERMANENT:
+            self._last = error
+            found = fingerprint(message.topic(), message.key(), message.value())
+            self.news += found not in self.suspects
+            self.suspects[found] = error.str()
+            if len(self.suspects) > _REMEMBERED_MAX:
+                self.suspects.popitem(last=False)
+
+    def take_error(self) -> KafkaError | None:
+        """The last rejection since the previous call."""
+        found, self._last = self._last, None
+        return found
+
+    def reason(self, record: int, timestamp: int | None) -> str | None:
+        """Why a record is known to be rejected."""
+        return self.rejected.get((record, timestamp)) or self.rejected.get((record, None))
+
+    def reject(self, record: int, timestamp: int | None, error: KafkaError) -> None:
+        """A record was rejected when it was sent alone."""
+        self.news += 1
+        self.rejected[record, timestamp if error.code() == KafkaError.INVALID_TIMESTAMP else None] = error.str()
+        if len(self.rejected) > _REMEMBERED_MAX:
+            self.rejected.popitem(last=False)

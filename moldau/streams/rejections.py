@@ -1,0 +1,144 @@
+"""Records that are in no result: counted once each, and handled as their stream's `errors` and `dead_letters` say."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, Protocol, TypeVar
+
+import numpy as np
+import numpy.typing as npt
+
+from moldau.streams.batch import ORIGIN, Batch
+from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.stream_time import Clock
+from moldau.streams.topology import Source
+
+# The names of the counters.
+NULL_VALUE = "null-value"
+NULL_KEY = "null-key"
+UNMATCHED = "unmatched"
+LATE = "late"
+EXPIRED = "expired"
+FUTURE = "future"
+BROKEN = "broken"
+
+_HINT = '; errors="skip" passes over such records, dead_letters="TOPIC" keeps them'
+_MESSAGE_MAX = 2000  # characters in a header
+
+T = TypeVar("T")
+Headers = list[tuple[str, str | bytes | None]]
+Written = Callable[[int], None]
+Places = npt.NDArray[np.uint32]
+
+
+class Write(Protocol):
+    """Write a record; `partition` -1 leaves the choice to the key. `written` is told its offset, before the commit.
+
+    Raises Unwritable for a record that the broker will never accept, and WriteFailed for what may pass.
+    """
+
+    def __call__(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int | None = None,
+        partition: int = -1,
+        headers: Headers | None = None,
+        written: Written | None = None,
+    ) -> None: ...
+
+
+class Original(NamedTuple):
+    """A record and where it was read. The result of a table has no offset, and `topic` names the table."""
+
+    topic: str
+    partition: int
+    offset: int | None
+    key: bytes | None
+    value: bytes | None
+    timestamp: int | None
+
+
+class Policy:
+    """What one stream does with a record that fails."""
+
+    def __init__(self, source: Source, write: Write, dropped: Counter[str], clock: Clock) -> None:
+        self.source = source
+        self.dropped = dropped
+        self._write = write
+        self._clock = clock
+
+    def fail(self, record: Original, error: Exception) -> None:
+        """Raises TaskFailed unless the stream tolerates errors."""
+        if not self.source.tolerant:
+            raise TaskFailed(f"{_where(record)}: {str(error) or type(error).__name__}{_HINT}") from error
+        self.dead_letter(record, type(error).__name__, str(error))
+
+    def dead_letter(self, record: Original, exception: str, message: str) -> None:
+        """Write a record to the dead letters, if there are any, with the headers that Kafka Streams gives it."""
+        if self.source.dead_letters is None:
+            return
+        told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
+        told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
+        headers: Headers = [
+            (f"__streams.errors.{name}", text.encode(errors="replace").decode()) for name, text in told.items()
+        ]
+        # The timestamp may be the very reason why the broker rejected the record.
+        time = record.timestamp if 0 <= (record.timestamp or 0) <= self._clock.now_ms else None
+        try:
+            self._write(self.source.dead_letters, record.key, record.value, time, headers=headers)
+        except Unwritable as error:
+            raise TaskFailed(f"{_where(record)}: {message}; its dead letter was rejected: {error}") from error
+
+
+class Rejections:
+    """For the records of one batch. A record counts once, however many branches or parts of it are left out."""
+
+    def __init__(self, policy: Policy, count: int, original: Callable[[int], Original]) -> None:
+        self.original = original
+        self._policy = policy
+        self._counted = np.zeros(count, np.bool_)
+        self._reported: set[int] = set()
+
+    def count(self, reason: str, places: npt.ArrayLike) -> None:
+        at = np.unique(np.asarray(places, np.int64))
+        self._policy.dropped[reason] += int(np.count_nonzero(~self._counted[at]))
+        self._counted[at] = True
+
+    def fail(self, place: int, error: Exception) -> None:
+        """Raises TaskFailed unless the stream tolerates errors."""
+        if place not in self._reported:
+            self._reported.add(place)
+            self._policy.fail(self.original(place), error)
+            self._policy.dropped[BROKEN] += not self._counted[place]
+            self._counted[place] = True
+
+    def future(self, places: Places) -> None:
+        self.count(FUTURE, places)
+        message = f"the timestamp is more than {self._policy.source.ahead_ms} ms ahead of the clock"
+        for place in sorted(set(places.tolist()) - self._reported):
+            self._reported.add(place)
+            self._policy.dead_letter(self.original(place), "FutureTimestamp", message)
+
+    def attempt(self, batch: Batch, compute: Callable[[Batch], T]) -> Iterator[T]:
+        """The results of a computation without side effects. If it raises, halving finds the records at fault."""
+        try:
+            result = compute(batch)
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            if len(batch) == 1:
+                self.fail(batch.frame[ORIGIN][0], error)
+                return
+        else:
+            yield result
+            return
+        half = len(batch) // 2
+        yield from self.attempt(batch.having(batch.frame[:half]), compute)
+        yield from self.attempt(batch.having(batch.frame[half:]), compute)
+
+
+def _where(record: Original) -> str:
+    if record.offset is None:
+        return f"the result for key {record.key!r} of table {record.topic}"
+    return f"{record.topic}-{record.partition}, offset {record.offset}"

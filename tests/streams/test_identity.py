@@ -1,0 +1,40 @@
+"""A process takes over the identity of a killed one, and never that of a running one."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import closing
+from pathlib import Path
+
+from moldau.client.config import Connection
+from moldau.client.wire_admin import classic_members
+from moldau.streams.identity import Identity
+from tests.support.admin import make_topic
+from tests.support.inprocess import InProcess
+
+
+def test_running_processes_have_identities_of_their_own(tmp_path: Path) -> None:
+    with closing(Identity("app", str(tmp_path))) as first, closing(Identity("app", str(tmp_path))) as second:
+        assert first.transactional_id != second.transactional_id
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_killed_process_is_fenced_and_removed_from_its_group(tmp_path: Path) -> None:
+    with InProcess(tmp_path / "broker") as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        make_topic(connection.bootstrap, "in", 1)
+        with closing(connection.consumer({"group.id": "app"})) as consumer:
+            consumer.subscribe(["in"])
+            deadline = time.monotonic() + 60
+            while not consumer.assignment() and time.monotonic() < deadline:
+                consumer.poll(0.05)
+            killed, member = Identity("app", str(tmp_path)), consumer.memberid()
+            killed.joined(member)
+            assert killed._handle is not None
+            os.close(killed._handle)  # as the kernel does
+            with closing(Identity("app", str(tmp_path))) as restarted:
+                assert restarted.transactional_id == killed.transactional_id
+                assert member in [each.id for each in classic_members(connection, "app")]
+                restarted.remove_predecessor(connection)
+            assert member not in [each.id for each in classic_members(connection, "app")]
