@@ -7,13 +7,11 @@ Everything wrong in a program is found here, before it runs: fields, types, name
 
 from __future__ import annotations
 
-import inspect
 import re
 import typing
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -22,6 +20,7 @@ from moldau.streams.aggregates import Aggregate
 from moldau.streams.expressions import Expr, as_expr
 from moldau.streams.schema import Kind, ValueType, kind_of, value_type
 from moldau.streams.windows import Tumbling, milliseconds
+from moldau.worker.user_code import require_sync
 
 KEY_FIELD = "key"
 WINDOW_START = "window_start"
@@ -185,17 +184,17 @@ class Stream:
         elif not callable(predicate):
             raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
         else:
-            _require_sync(predicate, "the function of filter")
+            require_sync(predicate, "the function of filter")
         return self._then(Filter(predicate), self._step.value)
 
     def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
         """A new value of each value. `value` is its type; it may stand in the function's annotation instead."""
-        _require_sync(function, "the function of map")
+        require_sync(function, "the function of map")
         return self._then(Map(function, many=False), _returned(function, value, many=False))
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
         """Any number of new values of each value. `value` is the type of one."""
-        _require_sync(function, "the function of flat_map")
+        require_sync(function, "the function of flat_map")
         return self._then(Map(function, many=True), _returned(function, value, many=True))
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
@@ -290,7 +289,7 @@ class Grouped:
 
         It has to be associative: parts of a group are reduced first, and then their results.
         """
-        _require_sync(function, "the function of reduce")
+        require_sync(function, "the function of reduce")
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
         return self._table(Aggregation(name, self._group, aggregates, self._step.value), self._step.value)
 
@@ -336,14 +335,6 @@ def calls_functions(step: Step) -> bool:
         or (isinstance(what, Aggregation) and what.reduces)
         for what in (each.what for _, each in steps([step]))
     )
-
-
-def _require_sync(function: object, role: str) -> None:
-    while isinstance(function, partial):
-        function = function.func
-    for each in (function, type(function).__call__):
-        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
-            raise TypeError(f"{role} must be a plain function, but {_name(function)} is an `async def`")
 
 
 def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: bool) -> ValueType:
