@@ -39,6 +39,7 @@ logger = logging.getLogger("moldau.connect")
 _POLL_S = 0.25  # so long a stop may wait for a quiet topic
 _ANSWER_S = 30.0
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
+_LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _BATCH = 5000  # records given to the sink at once, at most
 
 
@@ -110,7 +111,9 @@ class SinkTask:
         self._at_end: set[TopicPartition] = set()
         self._assigned: set[TopicPartition] = set()
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
-        self._cluster = Cluster(self._connection)
+        # Only the consumer's login: an admin client warns about each of its other settings.
+        login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
+        self._cluster = Cluster(replace(connection, settings={**connection.settings, **login}))
         self._topic_ids = TopicIds(self._cluster)
         self._has_joined = False
         self._failure: BaseException | None = None  # of a callback, where nothing may be raised
