@@ -1,0 +1,65 @@
+"""Each layer does its main job with the oldest version of every package that pyproject.toml allows."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+from tests.support import tools
+from tests.support.process import clean_environment
+
+ROOT = Path(__file__).parent.parent
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+MAIN_JOBS = [
+    "tests/examples/test_log_pipeline.py",  # broker, file source, stream program, SQL sink
+    "tests/examples/test_orders.py",  # event store and views
+    "tests/examples/test_secured.py",  # certificates, logins, ACLs
+    "tests/connect/sql/test_postgresql.py",
+    "tests/registry/test_decoding.py",
+    "tests/console/pages/test_produce.py",
+    "tests/client/declared/test_documents.py",
+    "tests/security/test_signatures.py",
+    "tests/worker/test_tracing.py",
+    "tests/cli/test_main.py",
+]
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(sys.version_info >= (3, 13), reason="the oldest versions have no wheels for this Python"),
+]
+
+
+def minimum_versions() -> list[str]:
+    """Each requirement, pinned to its lower bound."""
+    extras = [each for requirements in PROJECT["optional-dependencies"].values() for each in requirements]
+    return sorted({each.replace(">=", "==") for each in PROJECT["dependencies"] + extras if "moldau[" not in each})
+
+
+def test_each_layer_works_with_the_minimum_versions(tmp_path: Path) -> None:
+    pinned = minimum_versions()
+    install = [sys.executable, "-m", "pip", "install", "-q", "--no-compile", "--target", str(tmp_path), *pinned]
+    done = subprocess.run(install, capture_output=True, text=True)
+    if done.returncode != 0 and "(from versions: none)" in done.stderr:
+        tools.unavailable("a package index")
+    assert done.returncode == 0, done.stderr
+
+    # These packages come before the environment's own, also in the processes that the tests start.
+    environment = {**clean_environment(), "PYTHONPATH": str(tmp_path)}
+    wanted = [Requirement(each) for each in pinned]
+    show = "import sys; from importlib.metadata import version; print(*map(version, sys.argv[1:]))"
+    names = [each.name for each in wanted]
+    found = subprocess.check_output([sys.executable, "-c", show, *names], text=True, env=environment).split()
+    assert [each for each, version in zip(wanted, found, strict=True) if Version(version) not in each.specifier] == []
+
+    # Old packages warn of what is deprecated in newer ones that they depend on.
+    options = ["-q", "-W", "default", "-p", "no:cacheprovider", "--basetemp", str(tmp_path / "runs")]
+    command = [sys.executable, "-m", "pytest", *options, *MAIN_JOBS]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, env=environment)
+    assert done.returncode == 0, done.stdout[-6000:]
