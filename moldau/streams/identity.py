@@ -65,6 +65,11 @@ class Identity:
             with suppress(OSError):  # costs only time, after a kill
                 os.pwrite(self._handle, f"{self.transactional_id}\n{member}\n".encode(), 0)
 
+    @property
+    def has_predecessor(self) -> bool:
+        """Whether a killed process is still to be removed from the group."""
+        return bool(self._killed_member)
+
     def remove_predecessor(self, connection: Connection) -> None:
         """Remove the killed process from the group. Raises MoldauError if the cluster cannot be reached."""
         if self._killed_member:

@@ -136,7 +136,6 @@ class Worker:
                 partitions = prepare(cluster, self._plan)
                 self._snapshots.tombstones_ms = partial(tombstones_kept_ms, cluster)
                 ids = topic_ids(cluster, self._plan)
-                identity.remove_predecessor(self.connection)
                 session = Session(
                     self._plan.app,
                     self.connection,
@@ -328,6 +327,9 @@ class Session:
 
     def _see_to_group(self) -> None:
         """Rebalances happen here. Other errors than a denial pass by themselves, or end in one of our requests."""
+        # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
+        if self._identity.has_predecessor and self.member:
+            self._identity.remove_predecessor(self._connection)
         message = self._consumer.poll(0)
         denied = message and denial(message.error(), "read", GROUP, self._app)
         if denied:
