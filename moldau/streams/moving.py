@@ -12,7 +12,7 @@ import polars as pl
 
 from moldau.streams.batch import KEY, ORIGIN, STREAM_TIME, TIME, Batch
 from moldau.streams.columns import to_polars
-from moldau.streams.errors import Unwritable
+from moldau.streams.errors import TaskFailed, Unwritable
 from moldau.streams.expressions import fields_of
 from moldau.streams.formats import ValueFormat, key_of
 from moldau.streams.partials import Aggregator
@@ -143,6 +143,7 @@ class TableCopy:
     """A partition of a user's table, copied to where the join looks for its keys."""
 
     def __init__(self, plan: JoinPlan, source: tuple[int, int], targets: int, write: Write, dropped: Dropped) -> None:
+        self._plan = plan
         self._topic = plan.table
         self._source = source
         self._targets = targets
@@ -151,11 +152,16 @@ class TableCopy:
         self._marked = False
 
     def feed(self, records: Records) -> None:
-        for key, value, time in zip(records.keys.to_list(), records.values, records.timestamps.tolist(), strict=True):
+        for key, value, offset in zip(records.keys.to_list(), records.values, records.offsets.tolist(), strict=True):
             if key is None:
                 self._dropped(NULL_KEY, 1)
-            else:
-                self._write(self._topic, key, value, time)
+                continue
+            try:
+                self._write(self._topic, key, value)  # without its timestamp, which the copy's topic might reject
+            except Unwritable as error:
+                raise TaskFailed(
+                    f"{self._plan.what.table.topic}-{self._source[0]}, offset {offset}: {error}"
+                ) from error
 
     def read_to_the_end(self) -> None:
         """The joins may begin, as far as this partition is concerned."""
