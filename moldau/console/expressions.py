@@ -10,12 +10,17 @@ expression has parts. Pure.
 from __future__ import annotations
 
 import ast
+import math
 import operator
 from collections.abc import Callable, Mapping
+from decimal import Context, Decimal, localcontext
 from typing import Any
+
+from moldau.registry.formats.exact_json import Number, number
 
 LENGTH_MAX = 2000
 STEPS_MAX = 200
+_DECIMALS = Context(prec=100)  # for arithmetic with numbers that a double cannot hold
 
 Names = Mapping[str, Any]
 Step = Callable[[Names], Any]
@@ -36,6 +41,9 @@ def compile_expression(text: str) -> Callable[[Names], bool]:
         parts = sum(1 for _ in ast.walk(tree))
         if parts > STEPS_MAX * 2:
             raise BadExpression(f"a filter may have about {STEPS_MAX} parts")
+        for node in ast.walk(tree):
+            if isinstance(node, ast.Constant) and isinstance(node.value, float):
+                node.value = number(ast.get_source_segment(text.strip(), node) or repr(node.value))
         step = _step(tree.body)
     except SyntaxError as error:
         raise BadExpression(f"{error.msg} (character {error.offset})") from None
@@ -98,7 +106,7 @@ def _sign(node: ast.UnaryOp) -> Step:
     if isinstance(node.op, ast.Not):
         return lambda names: not step(names)
     if isinstance(node.op, ast.USub):
-        return lambda names: -value if _is_number(value := step(names)) else None
+        return lambda names: _negative(value) if _is_number(value := step(names)) else None
     raise BadExpression(f"{ast.unparse(node)[:60]!r} is not in the filter language")
 
 
@@ -113,8 +121,11 @@ def _arithmetic(node: ast.BinOp) -> Step:
         if not (_is_number(one) and _is_number(other)):
             return None
         try:
+            if isinstance(one, Number) or isinstance(other, Number):
+                with localcontext(_DECIMALS):
+                    return number(str(calculate(_exact(one), _exact(other))))
             return calculate(one, other)
-        except (ArithmeticError, ValueError):
+        except (ArithmeticError, TypeError, ValueError):
             return None
 
     return result
@@ -131,9 +142,9 @@ def _comparison(node: ast.Compare) -> Step:
         for compare, step in pairs:
             other = step(names)
             try:
-                if not compare(one, other):  # type: ignore[misc]
+                if not compare(*_comparable(one, other)):  # type: ignore[misc]
                     return False
-            except TypeError:  # a text and a number, or nothing at all
+            except (TypeError, ArithmeticError, RecursionError):  # such as a text and a number, None, or NaN
                 return False
             one = other
         return True
@@ -157,8 +168,35 @@ def _call(node: ast.Call) -> Step:
     return call
 
 
+def _whole(value: Any) -> int:
+    return int(_exact(value) if isinstance(value, Number) and math.isfinite(value) else value)
+
+
 def _is_number(value: Any) -> bool:
     return isinstance(value, int | float)
+
+
+def _negative(value: float) -> float:
+    if isinstance(value, Number):
+        return Number(value.digits[1:] if value.digits.startswith("-") else f"-{value.digits.lstrip('+')}")
+    return -value
+
+
+def _comparable(one: Any, other: Any) -> tuple[Any, Any]:
+    """Numbers compare by their decimal digits, not by the nearest doubles."""
+    if isinstance(one, str | None) or isinstance(other, str | None):
+        return one, other
+    return _exact(one), _exact(other)
+
+
+def _exact(value: Any) -> Any:
+    if isinstance(value, float):
+        return Decimal(str(value))
+    if isinstance(value, list):
+        return [_exact(item) for item in value]
+    if isinstance(value, dict):
+        return {key: _exact(item) for key, item in value.items()}
+    return value
 
 
 def _within(one: Any, other: Any) -> bool:
@@ -191,8 +229,8 @@ _FUNCTIONS: dict[str, Callable[[Any], Any]] = {
     "len": len,
     "lower": lambda value: value.lower(),
     "upper": lambda value: value.upper(),
-    "int": lambda value: int(value) if len(str(value)) < 40 else None,
-    "float": float,
+    "int": lambda value: _whole(value) if len(str(value)) < 40 else None,
+    "float": lambda value: number(str(value).strip()) if isinstance(value, str | Number) else float(value),
 }
 _KINDS: dict[type[ast.expr], Callable[[Any], Step]] = {
     ast.Name: _name,

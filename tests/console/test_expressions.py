@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.console.expressions import BadExpression, compile_expression
+from moldau.registry.formats import exact_json
 
 NAMES = {
     "key": "k1",
@@ -68,3 +69,20 @@ def test_texts_cannot_grow() -> None:
     assert not compile_expression("key * 1000000000")(NAMES)
     assert not compile_expression("'%999999999d' % 1")(NAMES)
     assert not compile_expression("not " * 150 + "key")({**NAMES, "key": ""})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "value[0] == 0.10000000000000000001 and value[0] != 0.1 and value[0] > 0.1",
+        "value[0] not in [0.1, 0.10000000000000000002] and 0.10000000000000000001 in value",
+        "value[1] != 12345678901234567890.13 and value[1] > 12345678901234567890",
+        "-value[1] == -12345678901234567890.12 and value[1] + 0.01 == 12345678901234567890.13",
+        "int(value[1]) == 12345678901234567890 and float('12345678901234567890.12') == value[1]",
+        "value[2] == 1e999 and value[2] < 2e999 and int(value[2]) is None",
+        "value[3] == 0.5 and value[3] * 2 == 1 and value[1] / 0 is None and not value[3] < float('nan')",
+    ],
+)
+def test_numbers_compare_with_all_their_digits(text: str) -> None:
+    value = exact_json.loads("[0.10000000000000000001, 12345678901234567890.12, 1e999, 0.50]")
+    assert compile_expression(text)({"value": value})

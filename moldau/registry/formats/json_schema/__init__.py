@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Sequence
 from typing import Any
 
@@ -56,7 +55,7 @@ class JsonSchema:
     @bounded
     def decode(self, payload: bytes) -> Any:
         try:
-            return json.loads(payload, parse_constant=str, parse_float=_number, object_pairs_hook=_object)
+            return json.loads(payload, parse_constant=str, parse_float=exact_json.number, object_pairs_hook=_object)
         except ValueError as error:
             raise SchemaError(f"the data is no JSON: {excerpt(str(error), 200)}") from None
 
@@ -70,12 +69,6 @@ class JsonSchema:
         if wrong is not None:
             raise SchemaError(wrong)
         return data
-
-
-def _number(digits: str) -> float | str:
-    """Numbers beyond the range of a double stay text: JSON has no infinity."""
-    number = exact_json.number(digits)
-    return number if math.isfinite(number) else digits
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -32,6 +32,8 @@ def complaint(document: Document, value: Any, length: int) -> str | None:
     token = _lookups.set([limits.MAX_LOOKUPS + 10 * length])
     try:
         error = exceptions.best_match(islice(validator.iter_errors(value), _MAX_ERRORS))
+    except OverflowError:
+        raise SchemaError("a number is too large to be checked against multipleOf") from None
     finally:
         _lookups.reset(token)
     if error is None:

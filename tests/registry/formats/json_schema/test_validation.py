@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from moldau.registry.formats import SchemaError, limits, parse
+from moldau.registry.formats import SchemaError, exact_json, limits, parse
+from moldau.registry.formats.json_schema import JsonSchema
 
 
 @pytest.mark.parametrize(
@@ -29,7 +30,7 @@ def test_values_that_do_not_fit_are_named_with_their_place(schema: dict, value: 
 def test_values_go_out_and_come_back() -> None:
     schema = parse("JSON", '{"type":"object"}')
     assert schema.decode(schema.encode({"ü": [1, None, 2.5]})) == {"ü": [1, None, 2.5]}
-    assert schema.decode(b"[1e999, NaN]") == ["1e999", "NaN"]
+    assert exact_json.dumps(schema.decode(b"[1e999, NaN]")) == b'[1e999,"NaN"]'
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"\xff\xfe", b"[" * 100_000, b"1" * 10_000])
@@ -52,3 +53,11 @@ def test_no_schema_makes_a_check_endless(monkeypatch) -> None:
             parse("JSON", json.dumps(schema)).encode(1)
     with pytest.raises(SchemaError, match="does not match"):
         parse("JSON", '{"pattern":"^(a+)+$"}').encode("a" * 300 + "!")
+
+
+def test_numbers_beyond_doubles_can_be_encoded_again() -> None:
+    schema = JsonSchema('{"type": "array", "items": {"type": "number"}, "uniqueItems": true}')
+    assert schema.encode(schema.decode(b"[1e999, -2.5E+400]")) == b"[1e999, -2.5E+400]"
+    multiples = JsonSchema('{"multipleOf": 0.5}')
+    with pytest.raises(SchemaError, match="too large"):
+        multiples.encode(multiples.decode(b"1e999"))
