@@ -264,9 +264,9 @@ def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
 def _check_unused(state: State, versions: Sequence[Version], *, permanent: bool) -> None:
     """Who is deleted softly still needs the schemas it refers to, until these are deleted for ever."""
     for version in versions:
-        ids = {each.id for each in state.referring(*version.place, deleted=permanent) if each not in versions}
-        if ids:
-            raise errors.referenced(version.subject, version.version, sorted(ids))
+        users = [each for each in state.referring(*version.place, deleted=permanent) if each not in versions]
+        if users:
+            raise errors.Referenced(version.subject, version.version, [(each.subject, each.id) for each in users])
 
 
 def _without_settings(state: State, subject: str) -> list[Record]:

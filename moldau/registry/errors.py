@@ -5,10 +5,14 @@ The first three digits are the HTTP status.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
+
 from moldau.core.base.errors import MoldauError
 
+INCOMPATIBLE = 40901
 INVALID_SCHEMA = 42201
 NO_LEADER = 50004
+HIDDEN_REASONS = "the reasons are not shown, because an earlier version refers to a subject that you may not read"
 
 
 class Refusal(MoldauError):
@@ -67,7 +71,7 @@ def mode_not_set(subject: str) -> Refusal:
 
 def incompatible(subject: str, reasons: list[str]) -> Refusal:
     text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
-    return Refusal(40901, f"{text}, details: [{', '.join(reasons)}]")
+    return Refusal(INCOMPATIBLE, f"{text}, details: [{', '.join(reasons)}]")
 
 
 def invalid_schema(why: object) -> Refusal:
@@ -92,9 +96,21 @@ def not_permitted(why: str) -> Refusal:
     return Refusal(42205, why)
 
 
-def referenced(subject: str, version: int, ids: list[int]) -> Refusal:
-    names = ", ".join(map(str, ids))
-    return Refusal(42206, f"Version {version} of subject '{subject}' is referred to by the schemas {names}")
+class Referenced(Refusal):
+    """A version cannot be deleted. `users`: subject and id of the schemas that refer to it.
+
+    The message has the ids of those in the subjects `readable`, or of all.
+    """
+
+    def __init__(
+        self, subject: str, version: int, users: Sequence[tuple[str, int]], readable: Collection[str] | None = None
+    ) -> None:
+        ids = sorted({number for name, number in users if readable is None or name in readable})
+        parts = [f"the schemas {', '.join(map(str, ids))}"] if ids else []
+        if any(number not in ids for _, number in users):
+            parts.append("schemas that you may not read, which an administrator can list")
+        super().__init__(42206, f"Version {version} of subject '{subject}' is referred to by {' and by '.join(parts)}")
+        self.subject, self.version, self.users = subject, version, users
 
 
 def invalid_subject(subject: str) -> Refusal:

@@ -11,7 +11,7 @@ from moldau.registry.access import Caller
 from moldau.registry.client import Reference
 from moldau.registry.deciding import Given
 from moldau.registry.errors import Refusal
-from moldau.registry.state import State
+from moldau.registry.state import State, Version
 from moldau.registry.subjects import DEFAULT, Subject
 from moldau.registry.topic import View
 from moldau.security.acl import Operation
@@ -44,12 +44,41 @@ class Asked(NamedTuple):
         return target
 
     def require_references(self, subject: str, references: Sequence[Reference]) -> None:
-        """A reference reveals a schema and blocks its deletion, so it needs READ. Raises Refusal."""
-        names = [subjects.within(each.subject, subject) for each in references]
-        allowed = self.caller.allowed(Operation.READ, names)
-        for name in names:
-            if name not in allowed:
-                self.caller.require(Operation.READ, name)
+        """A reference reveals a schema, and the schemas that it refers to, so it needs READ on all. Raises Refusal.
+
+        It goes level by level: a denial only names a subject that the request or a readable schema names.
+        """
+        seen: set[tuple[str, int]] = set()
+        level = {(subjects.within(each.subject, subject), each.version) for each in references}
+        while level:
+            names = sorted({name for name, _ in level})
+            allowed = self.caller.allowed(Operation.READ, names)
+            for name in names:
+                if name not in allowed:
+                    self.caller.require(Operation.READ, name)
+            seen |= level
+            state = self.state
+            versions = (state.latest(name) if number == -1 else state.version(name, number) for name, number in level)
+            level = {
+                (subjects.within(each.subject, version.subject), each.version)
+                for version in versions
+                if version is not None
+                for each in version.references
+            } - seen
+
+    def may_read_references(self, versions: Sequence[Version]) -> bool:
+        """Whether the caller may know why a schema is incompatible with these: the reasons quote referenced schemas."""
+        try:
+            for version in versions:
+                self.require_references(version.subject, version.references)
+        except Refusal:
+            return False
+        return True
+
+    def readable_ids(self, versions: Sequence[Version]) -> list[int]:
+        """The ids of those that the caller may read."""
+        allowed = self.caller.allowed(Operation.READ, {each.subject for each in versions})
+        return sorted({each.id for each in versions if each.subject in allowed})
 
     @property
     def subjects(self) -> Iterator[str]:

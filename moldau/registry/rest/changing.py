@@ -66,7 +66,12 @@ class Changes:
         if given.id is not None:
             # All subjects of a context share its ids: one large id would use them up for everybody.
             asked.caller.require_cluster(Operation.ALTER)
-        return self._write(asked, lambda view: deciding.register(*view, subject, given), show)
+        try:
+            return self._write(asked, lambda view: deciding.register(*view, subject, given), show)
+        except Refusal as refusal:
+            if refusal.code == errors.INCOMPATIBLE and not asked.may_read_references(asked.state.versions(subject)):
+                raise errors.incompatible(subject, [errors.HIDDEN_REASONS]) from None
+            raise
 
     def delete_subject(self, asked: Asked) -> Any:
         subject, permanent = asked.subject, asked.flag("permanent")
@@ -123,6 +128,9 @@ class Changes:
             try:
                 answer = self._leadership.write(decide)
                 break
+            except errors.Referenced as used:
+                readable = asked.caller.allowed(Operation.READ, {name for name, _ in used.users})
+                raise errors.Referenced(used.subject, used.version, used.users, readable) from None
             except NotLeading as elsewhere:
                 if FORWARDED in request.headers:
                     refusal = {"error_code": errors.NO_LEADER, "message": str(elsewhere)}

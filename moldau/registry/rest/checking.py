@@ -36,6 +36,8 @@ def _checked(asked: Asked, others: Sequence[Version]) -> Any:
     try:
         wanted = deciding.canonical(*asked.view, subject, given)
         reasons = comparing.incompatibilities(*asked.view, subject, wanted.schema, others, given.metadata)
+        if reasons and not asked.may_read_references(others):
+            reasons = [errors.HIDDEN_REASONS]
     except Refusal as refusal:
         if not verbose or refusal.code != errors.INVALID_SCHEMA:
             raise

@@ -111,7 +111,7 @@ def by_metadata(asked: Asked) -> Any:
 
 def referenced_by(asked: Asked) -> Any:
     version = one(asked, deleted=True)
-    return asked.page(sorted({each.id for each in asked.state.referring(*version.place)}))
+    return asked.page(asked.readable_ids(list(asked.state.referring(*version.place))))
 
 
 def find(asked: Asked) -> Any:
