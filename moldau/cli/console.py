@@ -49,6 +49,14 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     show_default=True,
     help="Minutes after which an unused session ends.",
 )
+@click.option(
+    "--max-characters",
+    type=click.IntRange(1, 100_000_000),
+    default=200_000,
+    show_default=True,
+    metavar="N",
+    help="How much of a key or a value a record's page shows.",
+)
 @click.option("--with-parent", type=int, default=0, hidden=True, help="End with the broker that started it.")
 @client_overrides
 @connection_options
@@ -84,6 +92,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         registry=given["registry"].rstrip("/"),
         connect=given["connect"].rstrip("/"),
         idle_s=idle_min * 60,
+        shown_characters_max=given["max_characters"],
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else Masking(),
     )

@@ -34,6 +34,7 @@ class Options:
     idle_s: float = 1800.0
     login_always: bool = False  # others than this machine can reach us: nobody gets in without a login
     masking: Masking = field(default_factory=Masking)
+    shown_characters_max: int = 200_000  # of a key or a value on a record's page
 
 
 class Site:

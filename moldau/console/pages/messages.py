@@ -27,7 +27,6 @@ from moldau.registry.formats import exact_json
 EXPORT_MAX = 100_000
 EXPORT_S = 300.0
 VALUE_SHOWN = 400  # characters in the list
-DETAIL_SHOWN = 200_000
 MASKED = "Some of this record is masked: it cannot be sent again from here."
 FORMULA = ("=", "+", "-", "@", "\t", "\r")  # what spreadsheets take for one
 # Control characters that a terminal would execute, and halves of surrogate pairs, which UTF-8 cannot hold.
@@ -113,6 +112,7 @@ def record(context: Context) -> Response:
     topic, _, _, _ = find(context)
     partition, offset = whole(context.query, "partition", 0, 1 << 31), whole(context.query, "offset", 0, 1 << 63)
     found = one(context, topic.name, partition, offset)
+    most = context.site.options.shown_characters_max
     return topic_page(
         context,
         "topic_record.html",
@@ -120,17 +120,17 @@ def record(context: Context) -> Response:
         topic=topic,
         record=found,
         MASKED=MASKED,
-        parts=[_part("key", found.key), _part("value", found.value)],
+        parts=[_part("key", found.key, most), _part("value", found.value, most)],
     )
 
 
-def _part(name: str, content: Content) -> dict[str, Any]:
+def _part(name: str, content: Content, most: int) -> dict[str, Any]:
     """`copied` is JSON, because HTML changes line ends and control characters; empty where the text is too large."""
     text = pretty(content)
-    if len(text) > DETAIL_SHOWN:
+    if len(text) > most:
         text = content.text  # it may fit without indentation
-    copied = json.dumps(content.text) if len(text) <= DETAIL_SHOWN else ""
-    return {"name": name, "content": content, "text": text[:DETAIL_SHOWN], "length": len(text), "copied": copied}
+    copied = json.dumps(content.text) if len(text) <= most else ""
+    return {"name": name, "content": content, "text": text[:most], "length": len(text), "copied": copied}
 
 
 def download(context: Context) -> Response:

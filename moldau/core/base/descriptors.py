@@ -16,6 +16,7 @@ ACCEPTED_AT_ONCE_MAX = 512
 FOR_SEGMENTS_MAX = 512  # connections leave so many to segments that roll
 FOR_CONNECTIONS_MAX = 4096  # segments leave so many to connections
 ALWAYS_FREE_MAX = 32
+AUTOMATIC = -1  # as `reserve`: it follows from the limit
 
 
 def allow_many_files() -> None:
@@ -37,27 +38,28 @@ def accepted_at_once(limit: int) -> int:
     return max(1, min(ACCEPTED_AT_ONCE_MAX, limit // 8))
 
 
-def segments_below(limit: int) -> int:
+def segments_below(limit: int, reserve: int = AUTOMATIC) -> int:
     """The first number that a segment may not have."""
-    return limit - accepted_at_once(limit) - min(ALWAYS_FREE_MAX, limit // 8) - reserved_for_connections(limit)
+    unreserved = limit - reserved_for_connections(limit, reserve)
+    return unreserved - accepted_at_once(limit) - min(ALWAYS_FREE_MAX, limit // 8)
 
 
-def connections_below(limit: int) -> int:
+def connections_below(limit: int, reserve: int = AUTOMATIC) -> int:
     """The first number that a connection may not have, except from the reserve."""
-    return segments_below(limit) - min(FOR_SEGMENTS_MAX, limit // 8)
+    return segments_below(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 
-def reserved_for_connections(limit: int) -> int:
-    """How many connections are possible however many segments are open."""
-    return min(FOR_CONNECTIONS_MAX, limit // 16)
+def reserved_for_connections(limit: int, reserve: int = AUTOMATIC) -> int:
+    """How many connections are possible however many segments are open. Never more than half of the limit."""
+    return min(FOR_CONNECTIONS_MAX, limit // 16) if reserve == AUTOMATIC else min(reserve, limit // 2)
 
 
-def admits_connection(limit: int, descriptor: int, connections: int) -> bool:
+def admits_connection(limit: int, descriptor: int, connections: int, reserve: int = AUTOMATIC) -> bool:
     """Whether a new connection may keep its descriptor, while `connections` others are open."""
-    if descriptor < connections_below(limit):
+    if descriptor < connections_below(limit, reserve):
         return True
-    reserved = reserved_for_connections(limit)
-    if descriptor < segments_below(limit):
+    reserved = reserved_for_connections(limit, reserve)
+    if descriptor < segments_below(limit, reserve):
         # These are kept for segments that roll, but the system offers no higher number while one of them is free.
         return connections < reserved
-    return descriptor < segments_below(limit) + reserved
+    return descriptor < segments_below(limit, reserve) + reserved

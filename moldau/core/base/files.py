@@ -137,7 +137,11 @@ class OsFiles:
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
-        self._append_below = descriptors.segments_below(descriptors.soft_limit())
+        self.reserve_descriptors(descriptors.AUTOMATIC)
+
+    def reserve_descriptors(self, reserve: int) -> None:
+        """Set how many descriptors segments leave to connections."""
+        self._append_below = descriptors.segments_below(descriptors.soft_limit(), reserve)
 
     def open_append(self, path: str) -> int:
         handle = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)

@@ -96,6 +96,8 @@ class Broker:
         self.failed = asyncio.Event()
         self.failure = "the log directory of the metadata is offline, or every one"  # why `failed` is set
         self._files = files or OsFiles()
+        if isinstance(self._files, OsFiles):
+            self._files.reserve_descriptors(configs.broker.reserved_descriptors)
         self._clock = clock or SystemClock()
         self._loop = asyncio.get_running_loop()
         self._recoder = Recoder(self._loop, configs.broker.recoder_processes_max)

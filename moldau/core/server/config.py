@@ -203,6 +203,14 @@ class BrokerConfig:
         update=CLUSTER_WIDE,
         doc="The maximum number of connections from one address.",
     )
+    reserved_descriptors: int = option(
+        "moldau.connections.reserved.descriptors",
+        -1,
+        at_least=-1,
+        at_most=INT_MAX,
+        doc="The number of file descriptors that segments leave to connections, at most half of the process's limit. "
+        "-1: a sixteenth of that limit, at most 4096.",
+    )
     connections_per_second: int = option(
         "max.connection.creation.rate",
         INT_MAX,

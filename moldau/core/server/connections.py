@@ -166,7 +166,9 @@ class Connections:
             self.refused += 1
             self._log_refused(host, "its connection_creation_rate is reached")
             return False
-        scarce = not descriptors.admits_connection(self._descriptor_limit, descriptor, len(self._sessions))
+        scarce = not descriptors.admits_connection(
+            self._descriptor_limit, descriptor, len(self._sessions), config.reserved_descriptors
+        )
         if scarce or len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
             self.refused += 1
             self._log_refused(host, "few descriptors are left (see ulimit -n)" if scarce else "the limit is reached")

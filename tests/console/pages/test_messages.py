@@ -118,3 +118,7 @@ def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcess) ->
     assert "Truncated: only the first" in page.text
     assert "data-copy" not in page.source
     assert web.get("/topics/exact/download?partition=0&offset=1").source == "x" * 200_000 + "end"
+    with Web({"here": connection.bootstrap}, Options(shown_characters_max=200_003)) as larger:
+        page = larger.get("/topics/exact/record?partition=0&offset=1")
+    assert "xend" in page.text
+    assert "Truncated" not in page.text

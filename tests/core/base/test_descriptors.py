@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import resource
 import sys
+from pathlib import Path
 
 import pytest
 
 from moldau.core.base import descriptors
+from tests.support.inprocess import InProcess
 
 
 @pytest.mark.parametrize("limit", [64, 256, 1024, 4096, 20_000, 1 << 20, sys.maxsize])
@@ -48,3 +50,22 @@ def test_segments_cannot_take_the_reserve_of_connections(limit: int) -> None:
     assert not descriptors.admits_connection(limit, segments - 1, reserved)
     assert not descriptors.admits_connection(limit, segments + reserved, 0)
     assert segments + reserved + descriptors.accepted_at_once(limit) < limit
+
+
+@pytest.mark.parametrize(("reserve", "reserved"), [(0, 0), (300, 300), (5000, 512)])
+def test_the_reserve_can_be_set(reserve: int, reserved: int) -> None:
+    segments = descriptors.segments_below(1024, reserve)
+    assert segments == descriptors.segments_below(1024) + 64 - reserved
+    assert sum(descriptors.admits_connection(1024, each, 0, reserve) for each in range(segments, 1024)) == reserved
+
+
+def test_the_brokers_setting_reaches_its_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    reserves: list[int] = []
+
+    def segments_below(limit: int, reserve: int) -> int:
+        reserves.append(reserve)
+        return limit
+
+    monkeypatch.setattr(descriptors, "segments_below", segments_below)
+    with InProcess(tmp_path, {"moldau.connections.reserved.descriptors": "77"}):
+        assert 77 in reserves
