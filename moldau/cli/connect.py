@@ -134,7 +134,7 @@ def _listener(worker: Worker) -> HttpListener:
     listener: HttpListener
     api = RestApi(worker, lambda: listener.address)
     try:
-        listener = HttpListener(host, port, api.routes())
+        listener = HttpListener(host, port, api.routes(), json_depth_max=worker.settings.json_depth_max)
     except OSError as error:
         raise CliError(
             f"the REST API cannot listen on {host}:{port}: {error.strerror or error}",

@@ -39,6 +39,14 @@ RETRY_S = 0.5
 )
 @click.option("--topic", default="_schemas", show_default=True, help="The topic that holds the schemas.")
 @click.option("--group", default="moldau-registry", show_default=True, help="The group that chooses who writes.")
+@click.option(
+    "--max-json-depth",
+    type=click.IntRange(10, 250),
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="How deeply the JSON of a request may be nested.",
+)
 @client_overrides
 @connection_options
 def registry(
@@ -49,6 +57,7 @@ def registry(
     names: tuple[str, ...],
     topic: str,
     group: str,
+    max_json_depth: int,
 ) -> int:
     """Serve the schema registry's REST API until Ctrl-C or SIGTERM.
 
@@ -71,8 +80,9 @@ def registry(
         raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="--certificate PATH names them")
     stopping = Stopping()
     _wait_for_broker(connection)
+    settings = Settings(host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth)
     try:
-        running = Registry(connection, Settings(host, port, advertise.rstrip("/"), topic, group, names, certificate))
+        running = Registry(connection, settings)
     except OSError as error:
         raise CliError(
             f"the registry cannot listen on {listener}: {error.strerror or error}",

@@ -37,7 +37,8 @@ class Right(NamedTuple):
     """Operations on a resource, in the words of `moldau acl create`. `create` counts only while a topic is missing.
 
     `prefix`: the ACL to recommend is for this prefix of the name. `optional`: operations that not every use needs; they
-    are recommended only along with others.
+    are recommended only along with others, to a user who has none of them. `is_vital`: False if a program can work
+    without this right, at least for a time, so that its absence is a warning and does not stop the start.
     """
 
     operations: str
@@ -45,6 +46,7 @@ class Right(NamedTuple):
     name: str
     prefix: str = ""
     optional: str = ""
+    is_vital: bool = True
 
     def __str__(self) -> str:
         resource = f"prefixed {shlex.quote(self.prefix)}" if self.prefix else shlex.quote(self.name)
@@ -52,24 +54,35 @@ class Right(NamedTuple):
 
 
 def require_rights(connection: Connection, rights: Sequence[Right]) -> None:
-    """Raises KafkaException, with the authorization error of the first missing right, if any is missing."""
+    """Raises KafkaException that lists all missing rights if one of them is vital; otherwise logs them."""
     from confluent_kafka import KafkaError, KafkaException
 
-    if missing := missing_rights(connection, rights):
+    missing = sorted(missing_rights(connection, rights), key=lambda right: not right.is_vital)
+    if missing and missing[0].is_vital:
         raise KafkaException(KafkaError(int(CODES[missing[0].kind]), explanation(connection, missing)))
+    if missing:
+        logger.warning("Starting without %s, which may be needed later. %s", missing[0], _advice(connection, missing))
 
 
 def explanation(connection: Connection, missing: Sequence[Right]) -> str:
     """The error message for rights that are missing."""
+    return f"Authorization failed: it takes {missing[0]}. {_advice(connection, missing)}"
+
+
+def _advice(connection: Connection, missing: Sequence[Right]) -> str:
     principal = shlex.quote(_principal(connection))
     commands = dict.fromkeys(f"`moldau acl create allow {principal} {right}`" for right in missing)
-    text = f"Authorization failed: it takes {missing[0]}. An administrator can add what is missing: "
-    return text + ", ".join(commands)
+    return f"An administrator can add what is missing: {', '.join(commands)}"
+
+
+def has_identity(connection: Connection) -> bool:
+    """Whether the connection uses SASL or TLS."""
+    return connection.settings.get("security.protocol", "plaintext").lower() != "plaintext"
 
 
 def missing_rights(connection: Connection, rights: Sequence[Right]) -> list[Right]:
-    """What the cluster denies of `rights`. Connections without SASL or TLS have no identity, and are not checked."""
-    if connection.settings.get("security.protocol", "plaintext").lower() == "plaintext":
+    """What the cluster denies of `rights`. Connections without an identity are not checked."""
+    if not has_identity(connection):
         return []
     connection = replace(connection, timeout_s=min(connection.timeout_s, CHECK_TIMEOUT_S))
     try:
@@ -106,7 +119,9 @@ def _missing_on_topic(connection: Connection, brokers: Brokers, right: Right) ->
     denied = [word for word in right.operations.split(",") if is_denied(word)]
     if not denied:
         return None
-    denied += [word for word in right.optional.split(",") if word and is_denied(word)]
+    optional = [word for word in right.optional.split(",") if word]
+    if all(map(is_denied, optional)):
+        denied += optional
     return right._replace(operations=",".join(denied))
 
 

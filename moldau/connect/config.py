@@ -18,6 +18,7 @@ from moldau.connect.converters import Converter
 from moldau.connect.plugins import find
 from moldau.connect.providers import Providers
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
+from moldau.worker.http import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
 # Of Kafka Connect's workers that share their work over a cluster, or of Java.
 _WITHOUT_MEANING = frozenset(
@@ -70,6 +71,14 @@ class WorkerSettings:
         doc="Whether records and positions are stored in one transaction.",
     )
     listeners = Setting("listeners", str, "http://127.0.0.1:8083", doc="Where the REST API listens.")
+    json_depth_max = Setting(
+        "moldau.rest.json.depth.max",
+        int,
+        JSON_DEPTH_MAX,
+        least=10,
+        most=JSON_DEPTH_CEILING,
+        doc="How deeply the JSON of a REST request may be nested.",
+    )
     stop_ms = Setting(
         "task.shutdown.graceful.timeout.ms", int, 25_000, least=0, doc="How long tasks may take to end, at most."
     )
@@ -84,6 +93,7 @@ class WorkerSettings:
         """Raises BadSettings."""
         self.providers = Providers(_starting(given, "config.providers"))
         given = self.providers.resolve(given)
+        self.names_offsets_topic = "offset.storage.topic" in given
         self.ignored = sorted(_WITHOUT_MEANING & given.keys())
         self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
         self.converters = {each: _under(given, f"{each}.converter.") for each in ("key", "value")}

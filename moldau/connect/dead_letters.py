@@ -17,6 +17,7 @@ from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.client.headers import headers_of
+from moldau.client.rights import TOPIC, Right, require_rights
 from moldau.connect.config import ConnectorConfig, SinkSettings
 from moldau.connect.tasks import Task, TaskFailed
 
@@ -88,6 +89,7 @@ class DeadLetters:
                 self._producer.poll(0.1)
 
     def _open(self, topic: str) -> Producer:
+        require_rights(self._connection, [Right("write,create", TOPIC, topic)])
         cluster = Cluster(self._connection)
         try:
             cluster.topics([topic])

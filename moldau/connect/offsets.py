@@ -18,6 +18,7 @@ from moldau.client.config import Connection
 from moldau.client.wire_admin import delete_committed
 from moldau.connect.config import ConnectorConfig, WorkerSettings
 from moldau.connect.connector import SinkConnector
+from moldau.connect.offsets_topic import offsets_topic
 from moldau.connect.positions import StoredPositions, make_topic
 from moldau.connect.records import TopicPartition
 from moldau.connect.sink_task import group_of
@@ -39,7 +40,7 @@ def shown(config: ConnectorConfig, settings: WorkerSettings, connection: Connect
     """Every offset of a connector. Raises Unreachable, KafkaError, KafkaException."""
     if config.is_source:
         stored = StoredPositions(config.name)
-        stored.load(connection, settings.offsets_topic)
+        stored.load(connection, offsets_topic(connection, settings, config.name))
         return [{"partition": part, "offset": place} for part, place in stored.positions]
     return [
         {"partition": {_TOPIC: topic, _PARTITION: number}, "offset": {_OFFSET: offset}}
@@ -79,7 +80,7 @@ def change(
 def _change_source(
     config: ConnectorConfig, settings: WorkerSettings, connection: Connection, changes: list[Change] | None
 ) -> None:
-    topic = settings.offsets_topic
+    topic = offsets_topic(connection, settings, config.name)
     make_topic(Cluster(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
     producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
     transactional = settings.exactly_once == "enabled"

@@ -5,35 +5,55 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from confluent_kafka import KafkaError, KafkaException
+
 from moldau.client.config import Connection
 from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID
 from moldau.client.rights import Right, require_rights
 from moldau.connect.config import ConnectorConfig
+from moldau.connect.offsets_topic import SHARED_TOPIC
+
+_LOGIN = ("sasl.", "ssl.", "security.", "bootstrap.servers")
+_SHARED = (
+    f"Whoever may use {SHARED_TOPIC} can read and change the offsets of every source there: if teams share this "
+    "cluster, set group.id in the worker's file instead, which gives the worker the topic GROUP-offsets"
+)
 
 
 def require_source_rights(
     connection: Connection, config: ConnectorConfig, offsets_topic: str, transactional_id: str | None
 ) -> None:
     """Raises KafkaException. The worker's login reads the offsets, and the connector's login writes."""
-    own = _own_connection(connection, config)
-    reading = Right("read,create,describe-configs", TOPIC, offsets_topic)
-    writing = [Right("write", TOPIC, offsets_topic)]
+    topic = config.given.get("topic", "")
+    # A user's class may store no positions, and its `topic` may be one of another system.
+    is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
+    reading = [Right("read,create,describe-configs", TOPIC, offsets_topic)]
+    writing = [Right("write", TOPIC, offsets_topic, is_vital=is_known)]
     if transactional_id:
         writing.append(Right("write", TRANSACTIONAL_ID, transactional_id))
-    topic = config.given.get("topic", "")
     if topic and "$" not in topic and not config.given.get("transforms"):  # otherwise the name is not known yet
-        writing.append(Right("write", TOPIC, topic))
-    if config.client:
-        require_rights(connection, [reading])
-        require_rights(own, writing)
-    else:
-        require_rights(connection, [Right("read,write,create,describe-configs", TOPIC, offsets_topic), *writing[1:]])
+        writing.append(Right("write", TOPIC, topic, is_vital=is_known))
+    try:
+        if any(name.startswith(_LOGIN) for name in config.client):
+            require_rights(connection, reading)
+            require_rights(_own_connection(connection, config), writing)
+        else:
+            require_rights(connection, reading + writing)
+    except KafkaException as error:
+        denied = error.args[0]
+        if f"on topic {SHARED_TOPIC}`" not in denied.str():
+            raise
+        raise KafkaException(KafkaError(denied.code(), f"{denied.str()}. {_SHARED}")) from None
 
 
-def require_sink_rights(connection: Connection, config: ConnectorConfig, group: str, topics: Sequence[str]) -> None:
-    """Raises KafkaException."""
+def require_sink_rights(
+    connection: Connection, config: ConnectorConfig, group: str, topics: Sequence[str], dead_letters: str | None = None
+) -> None:
+    """Raises KafkaException. The connector's login reads, and the worker's login writes dead letters."""
     rights = [Right("read", GROUP, config.client.get("group.id", group))]
     require_rights(_own_connection(connection, config), rights + [Right("read", TOPIC, topic) for topic in topics])
+    if dead_letters:
+        require_rights(connection, [Right("write,create", TOPIC, dead_letters, is_vital=False)])
 
 
 def _own_connection(connection: Connection, config: ConnectorConfig) -> Connection:

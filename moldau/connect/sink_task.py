@@ -130,7 +130,8 @@ class SinkTask:
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink
         try:
-            require_sink_rights(self._connection, self._config, group_of(self._config.name), self._settings.topics)
+            topics, dead_letters = self._settings.topics, self._settings.dead_letters
+            require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
             sink.start()
             self._consumer = self._connection.consumer(
                 {

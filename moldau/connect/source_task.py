@@ -27,6 +27,7 @@ from moldau.client.denials import TRANSACTIONAL_ID, naming
 from moldau.connect.config import ConnectorConfig, SourceSettings, WorkerSettings
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters import ConversionFailed
+from moldau.connect.offsets_topic import offsets_topic
 from moldau.connect.positions import StoredPositions, make_topic
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.rights import require_source_rights
@@ -63,6 +64,7 @@ class SourceTask:
         self._config = config
         self._settings = config.common
         self._worker = worker
+        self._offsets_topic: str = worker.offsets_topic  # `_open` decides
         self._connection = connection
         self._task = task
         self._tracer = tracer
@@ -103,7 +105,7 @@ class SourceTask:
         return TakenOver(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
 
     def _open(self) -> None:
-        topic = self._worker.offsets_topic
+        topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.name)
         replicas = self._worker.offsets_replicas
         own_id = transactional_id(self._worker, self._config.name) if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)
@@ -222,7 +224,7 @@ class SourceTask:
         if not self._transactional:
             self._flush()
         for key, (_, _, value) in self._new.items():
-            self._send(self._worker.offsets_topic, key, value)
+            self._send(self._offsets_topic, key, value)
         self._store()
         for partition, position, _ in self._new.values():
             self._stored.set(partition, position)
@@ -324,13 +326,13 @@ class SourceTask:
 
     def _not_sent(self, topic: str, error: KafkaError, value: bytes | None) -> None:
         # Anything else is wrong with the producer and not with the record. A position is never passed over.
-        if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._worker.offsets_topic:
+        if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
             raise KafkaException(error)
         size = len(value or b"")
         self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}", value)
 
     def _count(self, topic: str, sent: int) -> None:
-        if topic != self._worker.offsets_topic:
+        if topic != self._offsets_topic:
             self._records += sent
             self._task.topics.add(topic)
 

@@ -64,8 +64,8 @@ class TopicLog:
 
     async def open(self) -> None:
         topic = self._topic
-        operations = "read,describe-configs,create" if self.partitions else "read,describe-configs"
-        rights = [Right(operations, "topic", topic.name, optional="write")]
+        operations = "describe-configs,create" if self.partitions else "describe-configs"
+        rights = [Right(operations, "topic", topic.name, optional="read,write")]  # a program may only read or append
         if missing := await asyncio.to_thread(missing_rights, self._connection, rights):
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, explanation(self._connection, missing))
         try:

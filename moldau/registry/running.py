@@ -17,7 +17,7 @@ from moldau.registry.api import RestApi
 from moldau.registry.leading import Leadership
 from moldau.registry.topic import SchemasTopic, make_topic, read_to_end
 from moldau.worker.certificate import Certificate
-from moldau.worker.http import HttpListener
+from moldau.worker.http import JSON_DEPTH_MAX, HttpListener
 
 TOPIC = "_schemas"
 GROUP = "moldau-registry"
@@ -40,6 +40,7 @@ class Settings:
     group: str = GROUP
     names: Sequence[str] = ()
     certificate: str = ""
+    json_depth_max: int = JSON_DEPTH_MAX
 
 
 class Registry:
@@ -48,9 +49,11 @@ class Registry:
     def __init__(self, connection: Connection, settings: Settings) -> None:
         self.asks_for_login = connection.settings.get("security.protocol", "").lower().startswith("sasl")
         rights = [
-            Right("read,write,describe-configs,create", denials.TOPIC, settings.topic),
-            Right("read", denials.GROUP, settings.group),
-            Right("write", denials.TRANSACTIONAL_ID, f"{settings.group}-{settings.topic}"),
+            Right("read,describe-configs,create", denials.TOPIC, settings.topic),
+            # Without these it still serves reads.
+            Right("write", denials.TOPIC, settings.topic, is_vital=False),
+            Right("read", denials.GROUP, settings.group, is_vital=False),
+            Right("write", denials.TRANSACTIONAL_ID, f"{settings.group}-{settings.topic}", is_vital=False),
         ]
         require_rights(connection, rights)
         make_topic(connection, settings.topic)
@@ -66,7 +69,13 @@ class Registry:
         key_password = connection.settings.get("ssl.key.password", "")
         tls = Certificate(settings.certificate, key_password).context if settings.certificate else None
         self._listener = HttpListener(
-            settings.host, settings.port, self._api.routes(), keep_alive=True, names=names, tls=tls
+            settings.host,
+            settings.port,
+            self._api.routes(),
+            keep_alive=True,
+            names=names,
+            tls=tls,
+            json_depth_max=settings.json_depth_max,
         )
         scheme, port = "https" if tls else "http", self._listener.address.rpartition(":")[2]
         self.url = f"{scheme}://{_bracketed(settings.host)}:{port}"  # where it listens

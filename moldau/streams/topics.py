@@ -106,6 +106,8 @@ def _exists(cluster: Cluster, topic: str) -> bool:
 
 
 def _made(cluster: Cluster, topic: str, partitions: int, configs: dict[str, str]) -> int:
+    if _exists(cluster, topic):  # CreateTopics would need the right to create it
+        return _partitions(cluster, topic)
     try:
         cluster.create_replicated_topic(topic, partitions, -1, configs)
     except KafkaException as error:

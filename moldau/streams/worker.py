@@ -27,7 +27,7 @@ from confluent_kafka import OFFSET_INVALID, Consumer, KafkaException, Message, P
 
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
-from moldau.client.denials import GROUP, TRANSACTIONAL_ID, denial, naming
+from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID, denial, naming
 from moldau.client.errors import Unreachable
 from moldau.client.fetching import EARLIEST, LATEST, BulkReader, OffsetOutOfRange, Part
 from moldau.client.rights import Right, require_rights
@@ -43,12 +43,13 @@ from moldau.streams.peers import announced
 from moldau.streams.records import Records, columns
 from moldau.streams.refusals import PERMANENT, Refusals, fingerprint
 from moldau.streams.rejections import Headers, Written
+from moldau.streams.rights import rights_of
 from moldau.streams.snapshots import Extent, Snapshots
 from moldau.streams.stored import Log
 from moldau.streams.stream_time import Clock
 from moldau.streams.topic_ids import TopicIds
 from moldau.streams.topics import prepare, tombstones_kept_ms, topic_ids
-from moldau.streams.topology import Sink, calls_functions, steps
+from moldau.streams.topology import calls_functions
 from moldau.worker.backoff import Backoff
 from moldau.worker.stopping import Stopping
 from moldau.worker.tracing import HEADER, Span, Tracer, tracer_of
@@ -105,26 +106,11 @@ class Worker:
         committed = {} if session is None else session.committed
         return {} if engine is None else {place: committed[place] for place in engine.moving() if place in committed}
 
-    def _rights(self, transactional_id: str) -> list[Right]:
-        plan, prefix = self._plan, f"{self._plan.app}-"
-        roots = [root for each in plan.sources.values() for root in each]
-        outputs = [step.what.topic for _, step in steps(roots) if isinstance(step.what, Sink)]
-        return [
-            Right("read", GROUP, plan.app),
-            Right("write", TRANSACTIONAL_ID, transactional_id, prefix),
-            *(Right("read", "topic", topic) for topic in [*plan.sources, *plan.table_sources]),
-            *(Right("write", "topic", topic) for topic in outputs),
-            *(
-                Right("read,write,create", "topic", each.changelog, prefix, "delete,describe-configs")
-                for each in plan.tables.values()
-            ),
-        ]
-
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also what goes on."""
         # One for all sessions: the next one ends at once what the last one has left open.
         with closing(Identity(self._plan.app, self.options.directory(self._plan.app))) as identity:
-            require_rights(self.connection, self._rights(identity.transactional_id))
+            require_rights(self.connection, rights_of(self._plan, identity.transactional_id))
             self._run(identity)
 
     def _run(self, identity: Identity) -> None:
@@ -155,6 +141,10 @@ class Worker:
                 if self._refusals.news > news:
                     logger.info("the broker rejected a record; repeating the transaction to find it")
                     continue
+                if self._session is not None and self._session.written_topics:
+                    # A denied write only shows as a failed delivery, and trying again cannot help.
+                    written = sorted(self._session.written_topics)
+                    require_rights(self.connection, [Right("write", TOPIC, topic) for topic in written])
                 wait_s = backoff.failed()
                 if self._once and backoff.tries == _ONCE_TRIES:
                     raise
@@ -214,6 +204,7 @@ class Session:
                 "queue.buffering.max.messages": 10_000_000,
             }
         )
+        self.written_topics: set[str] = set()
         self._reader = BulkReader(connection)
         self._parts: deque[Part] = deque()  # read and not yet fed
         self._rest: Records | None = None  # of the first part, which is fed in pieces
@@ -251,6 +242,7 @@ class Session:
         written: Written | None = None,
     ) -> None:
         """For the engine: a record of the open transaction, or of a new one. Raises WriteFailed, Unwritable."""
+        self.written_topics.add(topic)
         delivered = self._refusals.delivered if written is None else _offset_told(written, self._refusals)
         suspect = None
         if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:

@@ -25,7 +25,8 @@ import msgspec
 logger = logging.getLogger("moldau.worker")
 
 BODY_MAX = 1 << 20
-JSON_DEPTH_MAX = 100  # far below the recursion limit, so that routes can copy, compare and store what they accept
+JSON_DEPTH_MAX = 100
+JSON_DEPTH_CEILING = 250  # of the setting: routes must copy and compare what they accept within the recursion limit
 REQUESTS_MAX = 32
 TIME_LIMIT_S = 30.0
 CONNECTIONS_MAX = 1000  # that are kept alive; above half of it they close after their next answer
@@ -63,24 +64,25 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = {}
     method: str = "GET"
     target: str = "/"
+    json_depth_max: int = JSON_DEPTH_MAX
 
     def json(self) -> Any:
         """The body. Raises Refused where it is no JSON or nested too deeply."""
-        too_deep = Refused(400, f"the request's body is nested deeper than {JSON_DEPTH_MAX} levels")
+        too_deep = Refused(400, f"the request's body is nested deeper than {self.json_depth_max} levels")
         try:
             value = msgspec.json.decode(self.body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Refused(400, f"the request's body is no JSON: {error}") from None
         except RecursionError:
             raise too_deep from None
-        if _is_too_deep(value):
+        if _is_too_deep(value, self.json_depth_max):
             raise too_deep
         return value
 
 
-def _is_too_deep(value: Any) -> bool:
+def _is_too_deep(value: Any, depth_max: int) -> bool:
     level = [value]
-    for _ in range(JSON_DEPTH_MAX):
+    for _ in range(depth_max):
         containers = (each.values() if isinstance(each, dict) else each for each in level if type(each) in (dict, list))
         level = [item for items in containers for item in items]
     return any(isinstance(each, dict | list) for each in level)
@@ -128,11 +130,13 @@ class HttpListener:
         keep_alive: bool = False,
         names: Collection[str] = (),
         tls: Callable[[], ssl.SSLContext] | None = None,
+        json_depth_max: int = JSON_DEPTH_MAX,
     ) -> None:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self._server = _Server((host, port), tuple(routes), family, _KeptConnection if keep_alive else _Connection)
         self._server.names = frozenset(name.lower() for name in names)
         self._server.tls = tls
+        self._server.json_depth_max = json_depth_max
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.2,), name="http", daemon=True)
 
     @property
@@ -170,6 +174,7 @@ class _Server(ThreadingHTTPServer):
         self.names: frozenset[str] = frozenset()
         self.tls: Callable[[], ssl.SSLContext] | None = None
         self.requests = threading.BoundedSemaphore(REQUESTS_MAX)  # of all connections that are kept alive
+        self.json_depth_max = JSON_DEPTH_MAX
         self.ends = False
         self._connections_max = REQUESTS_MAX if connection is _Connection else CONNECTIONS_MAX
         self._open: set[socket.socket] = set()
@@ -291,7 +296,9 @@ class _Connection(BaseHTTPRequestHandler):
             names = {name: unquote(value) for name, value in found.groupdict().items()}
             given = parse_qsl(parts.query, keep_blank_values=True)
             headers = cast(Mapping[str, str], self.headers)
-            request = Request(names, dict(given), self._body(), given, headers, self.command, self.path)
+            request = Request(
+                names, dict(given), self._body(), given, headers, self.command, self.path, self.server.json_depth_max
+            )
             answer = each.handler(request)
             return answer if isinstance(answer, Reply) else Reply(answer)
         if allowed:

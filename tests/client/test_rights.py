@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
 from dataclasses import replace
@@ -16,9 +17,12 @@ from moldau.client.config import Connection
 from moldau.client.declared.ledger import Ledger
 from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID
 from moldau.client.rights import Right, missing_rights, require_rights
+from moldau.core.base.errors import KafkaError
+from moldau.eventstore.native import TopicLog
 from moldau.security import acl_text
 from tests.support.inprocess import InProcess
 from tests.support.logins import SETTINGS
+from tests.support.teams import advised, team_in
 
 RULES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -61,3 +65,37 @@ def test_the_reported_commands_add_what_is_missing(tmp_path: Path) -> None:
             Ledger(bob, Cluster(bob), "red").prepare()
         allow("read,write,create on topic _moldau-applied")
         assert Ledger(bob, Cluster(bob), "red").topic == "_moldau-applied"
+
+
+def test_an_event_store_that_only_reads_or_only_appends(tmp_path: Path) -> None:
+    async def open_store(connection: Connection, topic: str) -> None:
+        log = TopicLog(connection, topic)
+        try:
+            await log.open()
+        finally:
+            await log.close()
+
+    with team_in(tmp_path) as team:
+        for topic, operation in (("read", "read"), ("written", "write")):
+            asyncio.run(open_store(team.admin, topic))
+            team.allow(f"{operation} on topic {topic}")
+            with pytest.raises(KafkaError) as denied:
+                asyncio.run(open_store(team.bob, topic))
+            assert advised(denied.value) == [f"describe-configs on topic {topic}"]
+            team.allow(*advised(denied.value))
+            asyncio.run(open_store(team.bob, topic))
+
+
+def test_a_user_who_only_compares_finds_a_set_in_the_shared_topic(tmp_path: Path) -> None:
+    with team_in(tmp_path) as team:
+        team.allow("describe on topic _moldau-applied")
+        Ledger(team.bob, Cluster(team.bob), "red").load()  # a topic that does not exist needs no READ
+        team.create("_moldau-applied")
+        producer = team.admin.producer({})
+        producer.produce("_moldau-applied", b"{}", b'["red","topic","orders",""]')
+        assert producer.flush(60) == 0
+        for right in ("read on topic _moldau-applied", "read on topic prefixed _"):
+            team.allow(right)
+            ledger = Ledger(team.bob, Cluster(team.bob), "red")
+            ledger.load()
+            assert [key.name for key in ledger.made] == ["orders"]

@@ -26,7 +26,7 @@ class Api:
         self.address = address
 
     def __call__(self, method: str, path: str, body: object = None) -> Answer:
-        content = None if body is None else json.dumps(body).encode()
+        content = body if isinstance(body, bytes | None) else json.dumps(body).encode()
         request = urllib.request.Request(f"http://{self.address}{path}", content, method=method)
         try:
             with urllib.request.urlopen(request, timeout=60) as answer:
@@ -228,3 +228,19 @@ def test_plugins_and_validation(api: Api, rig: Rig) -> None:
 def test_the_worker_itself(api: Api) -> None:
     assert set(api("GET", "/")[1]) == {"version", "commit", "kafka_cluster_id"}
     assert api("GET", "/health")[1]["status"] == "healthy"
+
+
+@pytest.mark.parametrize("depth", [101, 900, 20_000])
+def test_deep_json_is_a_client_error(api: Api, rig: Rig, depth: int) -> None:
+    assert api("POST", "/connectors", {"name": "lines", "config": rig.source(), "initial_state": "STOPPED"})[0] == 201
+    body = b'{"config":' * depth + b"1" + b"}" * depth
+    for method, path in (
+        ("POST", "/connectors"),
+        ("PUT", "/connectors/lines/config"),
+        ("PATCH", "/connectors/lines/config"),
+        ("PATCH", "/connectors/lines/offsets"),
+        ("PUT", "/connector-plugins/FileStreamSource/config/validate"),
+        ("PUT", "/admin/loggers/root"),
+    ):
+        status, response = api(method, path, body)
+        assert (status, response["message"]) == (400, "the request's body is nested deeper than 100 levels"), path

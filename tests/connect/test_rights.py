@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from confluent_kafka import KafkaException
 
 from moldau.client.config import Connection
 from moldau.connect import rights
+from tests.support.connect_rig import Rig, until
+from tests.support.teams import advised, team_in
 
 
 def test_a_connector_with_its_own_login_is_checked_with_that(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -30,3 +34,30 @@ def test_a_connector_with_its_own_login_is_checked_with_that(monkeypatch: pytest
         "red: read on group g",
         "red: read on topic t",
     ]
+
+
+def test_a_source_is_told_about_the_shared_topic_and_needs_only_what_it_uses(tmp_path: Path) -> None:
+    config: Any = SimpleNamespace(given={"connector.class": "mqtt:Source", "topic": "sensors"}, client={})
+    with team_in(tmp_path) as team:
+        with pytest.raises(KafkaException, match=r"if teams share this cluster, set group\.id"):
+            rights.require_source_rights(team.bob, config, "connect-offsets", None)
+        team.create("connect-offsets")
+        team.allow("read,describe-configs on topic connect-offsets")
+        rights.require_source_rights(team.bob, config, "connect-offsets", None)
+        config.given["connector.class"] = "FileStreamSource"
+        with pytest.raises(KafkaException) as denied:
+            rights.require_source_rights(team.bob, config, "connect-offsets", None)
+        assert advised(denied.value) == ["write on topic connect-offsets", "write on topic sensors"]
+
+
+def test_a_denied_dead_letter_topic_is_named(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with team_in(tmp_path / "data") as team:
+        team.create("lines", "bad")
+        team.allow("read on topic lines", "read on group connect-out", "describe on topic bad")
+        team.produce("lines", b"no JSON")
+        rig = Rig(tmp_path, team.bob)
+        with rig.worker() as worker:
+            worker.create(rig.sink(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "bad"}))
+            until(lambda: "Authorization failed: it takes write on topic bad" in caplog.text)
+        assert "Starting without write on topic bad" in caplog.text
+        assert advised(caplog.text) == ["write on topic bad"]

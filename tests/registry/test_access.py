@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import json
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,9 +17,10 @@ from moldau.client.acls import create_acls
 from moldau.client.config import Connection
 from moldau.client.users import set_password
 from moldau.registry.access import BrokerAccess
-from moldau.registry.client import RegistryClient, RegistryRefused
-from moldau.registry.errors import Refusal
+from moldau.registry.client import Reference, RegistryClient, RegistryRefused
+from moldau.registry.errors import HIDDEN_REASONS, Refusal
 from moldau.registry.running import Registry, Settings
+from moldau.registry.topic import make_topic
 from moldau.security import acl_text
 from moldau.security.acl import Operation
 from moldau.security.scram import Mechanism
@@ -222,3 +225,67 @@ def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> N
         assert "blue" not in str(denied.value)
     finally:
         api.close()
+
+
+def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connection) -> None:
+    for line in ("all on topic prefixed green.", "read on topic blue.public"):
+        create_acls(guarded, acl_text.entries(["allow", "User:bob", *line.split()]))
+    api = Api(MemoryTopic(), access=BrokerAccess(guarded))
+    url = f"http://{api.listener.address}"
+
+    def record(name: str, kind: object) -> str:
+        return json.dumps({"type": "record", "name": name, "fields": [{"name": name.lower(), "type": kind}]})
+
+    def denial(call: Callable[..., object], *arguments: object) -> str:
+        with pytest.raises(RegistryRefused) as refused:
+            call(*arguments)
+        return str(refused.value)
+
+    with (
+        closing(api),
+        RegistryClient(url, user="alice", password="secret") as admin,
+        RegistryClient(url, user="bob", password="b") as bob,
+    ):
+        public = [Reference("Public", "blue.public", 1)]
+        admin.register("blue.secret", record("Salary", "int"))
+        admin.register("blue.public", record("Public", "Salary"), "AVRO", [Reference("Salary", "blue.secret", 1)])
+        own = record("Own", "Public")
+        assert "may not read" in denial(bob.register, "green.own", own, "AVRO", public)
+        assert "may not read" in denial(bob.register, "green.own", own, "AVRO", [public[0]._replace(version=-1)])
+
+        own_id = admin.register("green.own", own, "AVRO", public)
+        for path in ("/subjects/green.own/versions/1", f"/schemas/ids/{own_id}", "/subjects/blue.public/versions/1"):
+            assert bob.ask("GET", path)
+            assert "may not read" in denial(bob.ask, "GET", path, None, {"format": "resolved"})
+            assert "salary" in str(admin.ask("GET", path, None, {"format": "resolved"}))
+
+        other = record("Own", json.loads(record("Public", json.loads(record("Salary", "string")))))
+        check = ("POST", "/compatibility/subjects/green.own/versions/1", {"schema": other}, {"verbose": "true"})
+        assert "TYPE_MISMATCH" in str(admin.ask(*check))
+        assert bob.ask(*check) == {"is_compatible": False, "messages": [HIDDEN_REASONS]}
+        assert HIDDEN_REASONS in denial(bob.register, "green.own", other)
+
+        bob.register("green.base", record("Base", "int"))
+        base = [Reference("Base", "green.base", 1)]
+        green_id = bob.register("green.user", record("Green", "Base"), "AVRO", base)
+        blue_id = admin.register("blue.user", record("Blue", "Base"), "AVRO", base)
+        assert bob.referenced_by("green.base", 1) == [green_id]
+        assert admin.referenced_by("green.base", 1) == [green_id, blue_id]
+        assert f"schemas {green_id} and by schemas that you may not" in denial(
+            bob.ask, "DELETE", "/subjects/green.base"
+        )
+
+        admin.ask("PUT", "/config/green.alias", {"alias": "blue.secret"})
+        assert "You may not use subject 'green.alias'" in denial(bob.version, "green.alias")
+        assert "blue" not in denial(bob.register, "green.alias", '"int"')
+
+
+def test_a_registry_that_may_only_read_serves_reads(guarded: Connection, caplog: pytest.LogCaptureFixture) -> None:
+    make_topic(guarded, "copied")
+    create_acls(guarded, acl_text.entries(["allow", "User:bob", "read,describe-configs", "on", "topic", "copied"]))
+    login = {**guarded.settings, "sasl.username": "bob", "sasl.password": "b"}
+    with closing(Registry(replace(guarded, settings=login), Settings(port=0, topic="copied", group="g"))) as registry:
+        assert "`moldau acl create allow User:bob write on topic copied`" in caplog.text
+        registry.start()
+        with RegistryClient(registry.url, user="alice", password="secret") as client:
+            assert client.ask("GET", "/subjects") == []

@@ -234,3 +234,16 @@ def test_json_that_is_too_deep_or_not_utf8_is_a_client_error(body: bytes) -> Non
         Request({}, {}, body).json()
     assert refusal.value.status == 400
     assert Request({}, {}, b"[" * 100 + b"]" * 100).json()
+
+
+@pytest.mark.parametrize(("depth", "status"), [(250, 200), (251, 400)])
+def test_the_depth_of_json_can_be_set(depth: int, status: int) -> None:
+    listener = HttpListener("127.0.0.1", 0, [route("POST", "/", Request.json)], json_depth_max=250)
+    listener.start()
+    connection = http.client.HTTPConnection(listener.address, timeout=60)
+    try:
+        connection.request("POST", "/", b"[" * depth + b"]" * depth)
+        assert connection.getresponse().status == status
+    finally:
+        connection.close()
+        listener.close()

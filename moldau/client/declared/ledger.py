@@ -61,10 +61,13 @@ class Ledger:
     def topic(self) -> str:
         """Where the set is stored. Raises Unreachable, KafkaException."""
         own = topic_of(self._set)
-        if own == NAME or self._is_visible(own) or not self._is_allowed(NAME, "write,create"):
+        if own == NAME or self._is_visible(own):
             return own
-        if not self._is_allowed(own, "write,create"):
-            return NAME  # the user has only the rights that earlier releases needed
+        writable = [topic for topic in (own, NAME) if self._is_allowed(topic, "write,create")]
+        if len(writable) == 1:
+            return writable[0]  # NAME for a user who has only the rights that earlier releases needed
+        if not self._is_allowed(own, "describe") and self._is_allowed(NAME, "describe"):
+            return NAME  # the same for a user who only runs `diff`
         if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):
             return own
         self._read(NAME)
@@ -86,11 +89,15 @@ class Ledger:
 
     def load(self) -> None:
         """Read the topic, if it is there. Raises Unreachable, KafkaError, KafkaException."""
-        require_rights(self._connection, [Right("read", TOPIC, self.topic, optional="write,create")])
+        needed = [Right("read", TOPIC, self.topic, optional="write,create")]
         try:
             self._cluster.topics([self.topic])
         except NotFound:
             return
+        except KafkaException:
+            require_rights(self._connection, needed)
+            raise
+        require_rights(self._connection, needed)
         self._read(self.topic)
 
     def _read(self, topic: str) -> None:

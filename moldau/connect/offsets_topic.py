@@ -1,0 +1,61 @@
+"""Which topic stores a source's offsets.
+
+Without `offset.storage.topic`, a worker that may use `connect-offsets` does so. One that may not uses `GROUP-offsets`,
+so that a team needs no rights on a topic that other teams use.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+
+from moldau.client.admin import Cluster
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound
+from moldau.client.rights import TOPIC, Right, has_identity, missing_rights
+from moldau.connect.config import WorkerSettings
+from moldau.connect.positions import StoredPositions
+
+logger = logging.getLogger("moldau.connect")
+
+SHARED_TOPIC = "connect-offsets"
+_TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
+
+
+def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str) -> str:
+    """Raises Unreachable, KafkaError, KafkaException."""
+    own = f"{worker.group}-offsets"
+    if worker.names_offsets_topic or own == SHARED_TOPIC or not _TOPIC_NAME.fullmatch(own):
+        return worker.offsets_topic
+    if not has_identity(connection):
+        return SHARED_TOPIC
+
+    def may(operations: str, topic: str) -> bool:
+        return not missing_rights(connection, [Right(operations, TOPIC, topic)])
+
+    if not may("read,write,create", own):
+        # If both are denied, the error should ask for rights on the team's own topic.
+        return SHARED_TOPIC if may("read", SHARED_TOPIC) else own
+    if may("read", SHARED_TOPIC) and _has_offsets(connection, SHARED_TOPIC, connector):
+        return SHARED_TOPIC
+    if _has_offsets(connection, own, connector):
+        return own  # also if the rights have grown since
+    if may("read,write", SHARED_TOPIC):
+        return SHARED_TOPIC
+    logger.warning(
+        "%s starts without stored offsets, and stores them in %s: this worker may not use %s",
+        connector,
+        own,
+        SHARED_TOPIC,
+    )
+    return own
+
+
+def _has_offsets(connection: Connection, topic: str, connector: str) -> bool:
+    try:
+        Cluster(connection).topics([topic])
+    except NotFound:
+        return False
+    stored = StoredPositions(connector)
+    stored.load(connection, topic)
+    return any(True for _ in stored.positions)
