@@ -9,6 +9,9 @@ from typing import Any
 
 import click
 
+from moldau.cli.cluster_alter import alter, cluster_defaults
+from moldau.cli.cluster_elect import elect
+from moldau.cli.cluster_features import downgrade, features, upgrade
 from moldau.cli.cluster_nodes import NODE_ID, join, leave
 from moldau.cli.errors import CliError, Exit, describe
 from moldau.cli.options import client_overrides, connection_options, output_option
@@ -16,7 +19,8 @@ from moldau.cli.output import confirm, emit_object, emit_rows, message, table
 from moldau.client import replica_health
 from moldau.client.admin import Cluster, ClusterDescription
 from moldau.client.config import Connection
-from moldau.client.wire_admin import Quorum
+from moldau.client.errors import NoQuorum
+from moldau.client.wire_admin import NO_CONTROLLER, Quorum
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 _WATCH_S = 1.0
@@ -26,7 +30,7 @@ _SILENT_MS = 5000  # a controller fetches the metadata several times in this tim
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
 def cluster() -> None:
-    """Brokers, health, quorum, log directories and APIs of a cluster."""
+    """Brokers, health, quorum, settings, features and leader elections of a cluster."""
 
 
 @cluster.command()
@@ -84,11 +88,17 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
 @cluster.command()
 @click.argument("node", type=click.IntRange(min=0), required=False)
 @click.option("--all", "everything", is_flag=True, help="Show defaults too, not only what was set.")
+@click.option("--default", is_flag=True, help="Show the values that were set for all brokers (`cluster alter`).")
 @client_overrides
 @connection_options
 @output_option
-def config(connection: Connection, output: str, node: int | None, everything: bool) -> None:
+def config(connection: Connection, output: str, node: int | None, everything: bool, default: bool) -> None:
     """Show the settings of broker NODE, or of every broker."""
+    if default:
+        if node is not None or everything:
+            raise CliError("--default cannot be combined with a broker or --all", code=Exit.USAGE)
+        emit_rows(output, ("broker", "name", "value", "source"), cluster_defaults(connection))
+        return
     admin = Cluster(connection)
     nodes = [broker.id for broker in admin.description().brokers if node is None or node == broker.id]
     if not nodes:
@@ -122,7 +132,12 @@ def quorum(connection: Connection, output: str) -> None:
     """Show who keeps the metadata, and how far each is."""
     from moldau.client.wire_admin import quorum as ask
 
-    item: dict[str, Any] = asdict(ask(connection))
+    try:
+        item: dict[str, Any] = asdict(ask(connection))
+    except KafkaError as error:
+        if error.code in NO_CONTROLLER:
+            raise NoQuorum(connection.bootstrap) from None
+        raise
 
     def page() -> Iterator[str]:
         yield f"Leader {item['leader']}  epoch {item['epoch']}  high watermark {item['high_watermark']}"
@@ -164,6 +179,11 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
 
 cluster.add_command(join)
 cluster.add_command(leave)
+cluster.add_command(elect)
+cluster.add_command(alter)
+cluster.add_command(features)
+cluster.add_command(upgrade)
+cluster.add_command(downgrade)
 
 
 def _quorum(connection: Connection) -> Quorum | None:

@@ -139,8 +139,7 @@ def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) 
     if only_there:
         raise CliError(
             f"nobody else has all records of {', '.join(sorted(only_there)[:5])}",
-            hint=f"start node {node} again, delete the topic, or give the records up: kafka-leader-election.sh "
-            "--election-type unclean",
+            hint=f"start node {node} again, delete the topic, or give the records up: `moldau cluster elect --unclean`",
         )
     racks = {broker.id: broker.rack or "" for broker in admin.description().brokers if broker.id != node}
     moving = under_way(connection)  # by an earlier call, for example

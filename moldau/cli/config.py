@@ -1,6 +1,6 @@
 """`moldau config`: what a broker's settings come to, whether they can be, and what becomes of a `server.properties`.
 
-Nothing is asked of a broker here: settings of one that runs are `moldau topic` and Kafka's own tools' business.
+Nothing is asked of a broker here: `moldau cluster config` and `alter` are for one that runs.
 """
 
 from __future__ import annotations

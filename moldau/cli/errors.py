@@ -14,6 +14,7 @@ from moldau.client.errors import (
     DiskTrouble,
     LoginFailed,
     NoAddress,
+    NoQuorum,
     NotFound,
     NotListening,
     NotServed,
@@ -70,6 +71,7 @@ _HINT_ADVERTISED = (
     "start that broker if it does not run; else set its advertised.listeners to an address that its clients can reach. "
     "`moldau doctor -b HOST:PORT` tries them all"
 )
+_HINT_QUORUM = "more than half of the controllers must be running and reach each other: start those that are down"
 _HINT_CERTIFICATE_NAMES = (
     "issue the broker a certificate that names this address too (`moldau cert issue --help`), or set "
     "advertised.listeners to an address that its certificate names"
@@ -104,6 +106,8 @@ def describe(error: BaseException) -> CliError | None:
         return CliError(str(error), hint=_HINT_CERTIFICATE_NAMES)
     if isinstance(error, AdvertisedUnreachable):
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_ADVERTISED)
+    if isinstance(error, NoQuorum):
+        return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_QUORUM)
     if isinstance(error, NoAddress):
         return CliError(str(error), code=Exit.USAGE, hint="a port alone is one of this machine")
     if isinstance(error, NotServed):

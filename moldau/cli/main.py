@@ -39,7 +39,7 @@ COMMANDS = {
     "acl": ("moldau.cli.acl", "acl", "List, create, delete, explain and keep access control entries."),
     "audit": ("moldau.cli.audit", "audit", "Check an audit log."),
     "cert": ("moldau.cli.cert", "cert", "Make certificates for development and small sites."),
-    "cluster": ("moldau.cli.cluster", "cluster", "Brokers, health, quorum, log directories and APIs."),
+    "cluster": ("moldau.cli.cluster", "cluster", "Brokers, health, quorum, settings, features and elections."),
     "reassign": ("moldau.cli.reassign", "reassign_group", "Move partitions between brokers."),
     "log": ("moldau.cli.logs", "log", "Show, check and mend the files of a log directory."),
     "storage": ("moldau.cli.storage", "storage", "Show and format data directories."),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import suppress
 from dataclasses import asdict
 
 import click
@@ -10,6 +11,16 @@ import click
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_rows, message
+from moldau.cli.reassign_throttle import (
+    HINT_WAIT,
+    RATE,
+    release_idle,
+    report_throttle,
+    throttle,
+    throttle_plan,
+    wait,
+    wait_and_release,
+)
 from moldau.client.admin import Cluster
 from moldau.client.balancing import CannotPlace, copied_bytes, plan
 from moldau.client.config import Connection
@@ -18,15 +29,17 @@ from moldau.client.reassignments import (
     decode_plan,
     destinations,
     encode_plan,
+    names_log_dirs,
     partition_sizes,
     reassign,
     under_way,
 )
+from moldau.core.base.errors import MoldauError
 
 
 @click.group("reassign", context_settings={"help_option_names": ["-h", "--help"]})
 def reassign_group() -> None:
-    """Move partitions between brokers: plan, apply, status, cancel."""
+    """Move partitions between brokers: plan, apply, status, throttle, wait, cancel."""
 
 
 @reassign_group.command("plan")
@@ -88,21 +101,43 @@ def make_plan(
 
 @reassign_group.command()
 @click.argument("file", type=click.File())
+@click.option("--throttle", "rate", type=RATE, help="Bytes per second and broker for the copying, as in 50MB.")
+@click.option("--wait/--no-wait", "waiting", default=None, help="Wait for the moves.  [default: only with --throttle]")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @client_overrides
 @connection_options
-def apply(connection: Connection, file: click.utils.LazyFile, yes: bool) -> None:
-    """Begin what a plan says (- for standard input). Plans of Apache Kafka's tool are accepted, too."""
+def apply(
+    connection: Connection, file: click.utils.LazyFile, rate: int | None, waiting: bool | None, yes: bool
+) -> None:
+    """Begin what a plan says (- for standard input). Plans of Apache Kafka's tool are accepted, too.
+
+    With --throttle the command waits for the moves, and then removes the throttle.
+    """
     try:
-        targets = decode_plan(file.read())
+        text = file.read()
+        targets = decode_plan(text)
     except ValueError as error:
         raise CliError(f"{file.name}: {error}", code=Exit.USAGE) from None
     if not targets:
         message("the plan moves nothing")
         return
+    if names_log_dirs(text):
+        message("warning: log_dirs in the plan are ignored: each broker chooses the log directory")
     confirm(f"Give {len(targets)} partitions to other brokers?", yes=yes)
-    reassign(connection, targets)
+    try:
+        if rate is not None:
+            throttle_plan(connection, targets, rate)
+        reassign(connection, targets)
+    except MoldauError:
+        if rate is not None:
+            with suppress(MoldauError):  # the first error is the one to report
+                release_idle(connection, targets.__contains__)
+        raise
     message(f"{len(targets)} partitions are on their way; `moldau reassign status` shows them")
+    if waiting or (waiting is None and rate is not None):
+        wait_and_release(connection, targets)
+    elif rate is not None:
+        message(HINT_WAIT)
 
 
 @reassign_group.command()
@@ -113,6 +148,7 @@ def status(connection: Connection, output: str) -> None:
     """List the partitions that are on their way."""
     found = under_way(connection)
     emit_rows(output, ("topic", "partition", "replicas", "adding", "removing"), [asdict(each) for each in found])
+    report_throttle(connection, found)
     if not found:
         message("nothing is on its way")
         return
@@ -126,8 +162,13 @@ def status(connection: Connection, output: str) -> None:
 @client_overrides
 @connection_options
 def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
-    """Call off what is on its way: partitions stay where they were."""
+    """Call off what is on its way: partitions stay where they were, and their throttle is removed."""
     found = [each for each in under_way(connection) if not topics or each.topic in topics]
     if found:
         reassign(connection, {(each.topic, each.partition): None for each in found})
     message(f"{len(found)} called off")
+    release_idle(connection, lambda key: not topics or key[0] in topics)
+
+
+reassign_group.add_command(throttle)
+reassign_group.add_command(wait)

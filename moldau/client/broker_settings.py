@@ -49,11 +49,13 @@ class BrokerSetting:
         return self.source in DYNAMIC
 
 
-def broker_settings(brokers: Brokers, node_id: int, names: Iterable[str] | None = None) -> list[BrokerSetting]:
-    """The settings of one broker, by name; all, or `names` of them."""
-    asked = DescribeConfigsResource(BROKER, str(node_id), None if names is None else list(names))
+def broker_settings(brokers: Brokers, node_id: int | None, names: Iterable[str] | None = None) -> list[BrokerSetting]:
+    """The settings of one broker, or with None the cluster-wide defaults, by name; all, or `names` of them."""
+    resource = EVERY_BROKER if node_id is None else str(node_id)
+    asked = DescribeConfigsResource(BROKER, resource, None if names is None else list(names))
     request = DescribeConfigsRequest([asked], include_documentation=True)
-    (answer,) = brokers.node(node_id).ask(request, DescribeConfigsResponse).results
+    link = brokers.any if node_id is None else brokers.node(node_id)
+    (answer,) = link.ask(request, DescribeConfigsResponse).results
     checked(answer.error_code, answer.error_message)
     return [
         BrokerSetting(
@@ -65,12 +67,18 @@ def broker_settings(brokers: Brokers, node_id: int, names: Iterable[str] | None 
 
 
 def alter_broker_settings(
-    brokers: Brokers, node_id: int | None, setting: Mapping[str, str], removing: Iterable[str] = ()
+    brokers: Brokers,
+    node_id: int | None,
+    setting: Mapping[str, str],
+    removing: Iterable[str] = (),
+    *,
+    validate_only: bool = False,
 ) -> None:
     """Set or take back settings of one broker, or with None of all."""
     changes = [AlterableConfig(name, _SET, value) for name, value in setting.items()]
     changes += [AlterableConfig(name, _DELETE, None) for name in removing]
     resource = AlterConfigsResource(BROKER, EVERY_BROKER if node_id is None else str(node_id), changes)
     asked = brokers.any if node_id is None else brokers.node(node_id)
-    (answer,) = asked.ask(IncrementalAlterConfigsRequest([resource]), IncrementalAlterConfigsResponse).responses
+    request = IncrementalAlterConfigsRequest([resource], validate_only)
+    (answer,) = asked.ask(request, IncrementalAlterConfigsResponse).responses
     checked(answer.error_code, answer.error_message)

@@ -1,8 +1,8 @@
 """Why a cluster does not serve a client: the one diagnosis that every command shares.
 
 librdkafka tries again for as long as it may and says "timed out" in the end. Here the usual causes are looked for, in
-the order in which a client meets them: no listener, a refused login, an advertised address that cannot be reached from
-here or that the broker's certificate does not name, a full or failed disk.
+the order in which a client meets them: no listener, a refused login, no active controller, an advertised address that
+cannot be reached from here or that the broker's certificate does not name, a full or failed disk.
 """
 
 from __future__ import annotations
@@ -12,11 +12,19 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from moldau.client.config import Connection, split_address
-from moldau.client.errors import AdvertisedUnreachable, AdvertisedUntrusted, DiskTrouble, NoAnswer, NotServed, TlsFailed
+from moldau.client.errors import (
+    AdvertisedUnreachable,
+    AdvertisedUntrusted,
+    DiskTrouble,
+    NoAnswer,
+    NoQuorum,
+    NotServed,
+    TlsFailed,
+)
 from moldau.client.link import try_login
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import LogDirectory, log_directories
-from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.client.wire_admin import NO_CONTROLLER, LogDirectory, log_directories, quorum
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 # No step waits longer: whoever asks has waited already.
 STEP_S = 2.0
@@ -44,7 +52,21 @@ def find_cause(connection: Connection) -> Exception | None:
         # librdkafka knows more kinds of logins, and often the reason; but not why a server is silent.
         refusal = None if isinstance(error, NoAnswer) else quick.refusal()
         return refusal or NotServed(f"{connection.bootstrap} takes connections, and answers no request: {error}")
-    return advertised_trouble(quick, nodes) or _disk_trouble(quick)
+    # Without a controller, brokers that are down stay in the metadata, and would look like wrong addresses.
+    return _quorum_trouble(quick) or advertised_trouble(quick, nodes) or _disk_trouble(quick)
+
+
+def _quorum_trouble(connection: Connection) -> NoQuorum | None:
+    """For a cluster whose broker has just responded. It forwards DescribeQuorum to the active controller."""
+    try:
+        quorum(connection)
+    except NoAnswer:
+        return NoQuorum(connection.bootstrap)
+    except KafkaError as error:
+        return NoQuorum(connection.bootstrap) if error.code in NO_CONTROLLER else None
+    except (MoldauError, OSError):
+        pass  # the request is not supported, or the connection broke: neither says anything about the quorum
+    return None
 
 
 def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | DiskTrouble | None:

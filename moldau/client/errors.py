@@ -54,3 +54,10 @@ class TlsFailed(LoginFailed):
 
 class DiskTrouble(MoldauError):
     """A broker answers, and cannot write: a log directory is full or has failed."""
+
+
+class NoQuorum(MoldauError):
+    """A broker responds, but no controller is active."""
+
+    def __init__(self, bootstrap: str) -> None:
+        super().__init__(f"no quorum: a broker responds at {bootstrap}, but it reaches no active controller")

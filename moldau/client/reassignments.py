@@ -90,6 +90,14 @@ def decode_plan(text: str) -> dict[Key, list[int]]:
     return targets
 
 
+def names_log_dirs(text: str) -> bool:
+    """Whether a valid plan asks for specific log directories. Kafka's tool writes "any" where it does not."""
+    return any(
+        part.get("log_dirs") not in (None, [], ["any"] * len(part["replicas"]))
+        for part in json.loads(text)["partitions"]
+    )
+
+
 def reassign(connection: Connection, targets: Targets) -> None:
     """Begin, or call off with None. Raises the first refusal; the other partitions are on their way."""
     topics: dict[str, list[ReassignablePartition]] = {}

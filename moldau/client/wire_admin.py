@@ -56,6 +56,8 @@ Key = tuple[str, int]
 METADATA_TOPIC = "__cluster_metadata"
 _ASSIGNMENT_VERSION = 3  # the newest one that we know; later ones only add to it
 COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
+# What a broker responds to a request for the controller while none is active.
+NO_CONTROLLER = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT})
 CLASSIC_MEMBER = 0  # a member's type in ConsumerGroupDescribe
 
 

@@ -65,3 +65,15 @@ def test_nothing_begins_unasked(tmp_path: Path, capsys: pytest.CaptureFixture[st
     plan.write_text('{"partitions": [{"topic": "t", "partition": 0, "replicas": [1]}]}')
     assert run(["reassign", "apply", str(plan)]) == Exit.USAGE
     assert "Give 1 partitions to other brokers?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("directory", "warned"), [("any", False), ("/other", True)])
+def test_log_directories_are_not_ignored_silently(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], directory: str, warned: bool
+) -> None:
+    plan = tmp_path / "plan.json"
+    plan.write_text(
+        json.dumps({"partitions": [{"topic": "t", "partition": 0, "replicas": [1], "log_dirs": [directory]}]})
+    )
+    assert run(["reassign", "apply", str(plan)]) == Exit.USAGE
+    assert ("log_dirs in the plan are ignored" in capsys.readouterr().err) is warned

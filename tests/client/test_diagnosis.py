@@ -11,7 +11,15 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.diagnosis import advertised_trouble, connect, disk_trouble, find_cause, find_lasting_cause
-from moldau.client.errors import AdvertisedUnreachable, AdvertisedUntrusted, DiskTrouble, NotListening, NotServed
+from moldau.client.errors import (
+    AdvertisedUnreachable,
+    AdvertisedUntrusted,
+    DiskTrouble,
+    NoAnswer,
+    NoQuorum,
+    NotListening,
+    NotServed,
+)
 from moldau.client.wire_admin import LogDirectory
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.testing.full_disk import FullDisk
@@ -122,3 +130,14 @@ def test_directories_that_take_no_records() -> None:
     assert disk_trouble([well, unknown]) is None
     failed = disk_trouble([well, LogDirectory(2, "/b", ErrorCode.KAFKA_STORAGE_ERROR, 0, 0, -1, -1)])
     assert str(failed) == "log directory /b of broker 2 has failed: KAFKA_STORAGE_ERROR"
+
+
+@pytest.mark.parametrize("error", [NoAnswer("in time"), KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)])
+def test_without_a_quorum_no_address_is_blamed(
+    misadvertised: Connection, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    def fail(_connection: Connection) -> None:
+        raise error
+
+    monkeypatch.setattr("moldau.client.diagnosis.quorum", fail)
+    assert isinstance(find_cause(misadvertised), NoQuorum)

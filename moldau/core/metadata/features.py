@@ -160,9 +160,7 @@ def hint_to_join(image: ClusterImage) -> str:
     wanted = [f"--feature {name}={level}" for name, level in unserved(image.features).items()]
     if not wanted:
         return ""
-    return (
-        f" (the cluster has features that this release does not serve: kafka-features.sh downgrade {' '.join(wanted)})"
-    )
+    return f" (the cluster has features that this release does not serve: moldau cluster downgrade {' '.join(wanted)})"
 
 
 def format_problem(image: ClusterImage) -> str | None:
@@ -170,7 +168,11 @@ def format_problem(image: ClusterImage) -> str | None:
     level = image.features.get(METADATA_VERSION, METADATA_LEVEL)
     if level == METADATA_LEVEL:
         return None
-    hint = "upgrade it with Apache Kafka's feature tool first" if level < METADATA_LEVEL else "it needs a newer release"
+    hint = (
+        "upgrade it on Apache Kafka first (`moldau cluster upgrade`)"
+        if level < METADATA_LEVEL
+        else "it needs a newer release"
+    )
     return f"the cluster's metadata.version is {level}; this release reads and writes {METADATA_LEVEL}: {hint}"
 
 

@@ -30,20 +30,30 @@ def is_throttled(listed: tuple[str, ...], index: int, broker: int) -> bool:
 class Throttle:
     """Bytes per second: who was given some waits until their time is over."""
 
-    __slots__ = ("_free_at_ms", "rate")
+    __slots__ = ("_free_at_ms", "_rate")
 
     def __init__(self) -> None:
-        self.rate = LONG_MAX
+        self._rate = LONG_MAX
         self._free_at_ms = 0
+
+    @property
+    def rate(self) -> int:
+        return self._rate
+
+    @rate.setter
+    def rate(self, rate: int) -> None:
+        # A wait computed for a low rate can last for hours, and must not delay a higher one.
+        if rate != self._rate:
+            self._rate, self._free_at_ms = rate, 0
 
     def record(self, size: int, now_ms: int) -> None:
         """So many bytes were copied."""
-        if self.rate != LONG_MAX:
-            self._free_at_ms = max(self._free_at_ms, now_ms - CREDIT_MS) + size * 1000 // max(self.rate, 1)
+        if self._rate != LONG_MAX:
+            self._free_at_ms = max(self._free_at_ms, now_ms - CREDIT_MS) + size * 1000 // max(self._rate, 1)
 
     def exceeded(self, now_ms: int) -> bool:
         """Whether nothing more may be copied now."""
-        return self.rate != LONG_MAX and now_ms < self._free_at_ms
+        return self._rate != LONG_MAX and now_ms < self._free_at_ms
 
 
 def parse_rate(text: str | None) -> int:

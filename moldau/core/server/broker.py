@@ -256,7 +256,7 @@ class Broker:
         if minimum is not None:
             log.warning(
                 "%s=%s has no effect: %s was set for the whole cluster, at its first start or later. To change it: "
-                "kafka-configs.sh --alter --entity-type brokers --entity-default --add-config %s=%s",
+                "moldau cluster alter --default --set %s=%s",
                 *(eligible.MINIMUM, given, minimum, eligible.MINIMUM, given),
             )
 

@@ -33,8 +33,8 @@ def vote_problem(levels: Mapping[str, int]) -> str | None:
     if levels.get(KRAFT_VERSION, 0) > 0:
         return None
     return (
-        f"the controllers are fixed by {VOTERS}: kafka-features.sh upgrade --feature {KRAFT_VERSION}=1 lets them join "
-        "and leave"
+        f"the controllers are fixed by {VOTERS}: `moldau cluster upgrade --feature {KRAFT_VERSION}=1` lets them "
+        "join and leave"
     )
 
 
@@ -51,7 +51,7 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
     if wanted:
         flags = " ".join(f"--feature {name}={level}" for name, level in wanted.items())
         raise ConfigError(
-            f"the cluster has features that this release does not serve: kafka-features.sh downgrade {flags}"
+            f"the cluster has features that this release does not serve: moldau cluster downgrade {flags}"
         )
     # Who listens for clients only has no other address to tell.
     alone = [id for id, place in cluster.controllers.items() if place in cluster.brokers.values() or not place[1]]

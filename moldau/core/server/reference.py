@@ -36,7 +36,7 @@ them. `moldau config migrate` translates a `server.properties` of Apache Kafka.
 A setting in *italics* is accepted, validated and shown, but has no effect in this release."""
 
 _BROKER = """The column "changes" says how a setting is altered. `read-only` settings need a restart. `cluster-wide`
-ones can be altered at runtime, for one broker or for all (`kafka-configs --entity-type brokers --entity-default`).
+ones can be altered at runtime, for one broker or for all (`moldau cluster alter`).
 `per-broker` ones can be altered for one broker."""
 
 _TOPIC = """All topic settings can be altered at runtime. The second column is the broker setting with the default."""

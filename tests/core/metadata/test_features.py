@@ -74,5 +74,5 @@ def test_every_node_has_to_understand_a_level() -> None:
 def test_a_cluster_with_other_features_is_told_what_lets_a_broker_in() -> None:
     levels = {"metadata.version": 30, "share.version": 1, "group.version": 1, "streams.version": 1}
     hint = hint_to_join(ClusterImage(features=levels))
-    assert "kafka-features.sh downgrade --feature share.version=0 --feature streams.version=0" in hint
+    assert "moldau cluster downgrade --feature share.version=0 --feature streams.version=0" in hint
     assert hint_to_join(ClusterImage(features={"metadata.version": 30})) == ""

@@ -38,3 +38,13 @@ def test_what_was_copied_is_waited_for() -> None:
 @pytest.mark.parametrize(("text", "rate"), [(None, LONG_MAX), ("5000", 5000), ("fast", LONG_MAX), ("-1", LONG_MAX)])
 def test_rates_of_the_metadata(text: str | None, rate: int) -> None:
     assert parse_rate(text) == rate
+
+
+def test_a_new_rate_applies_at_once() -> None:
+    throttle = Throttle()
+    throttle.rate = 10
+    throttle.record(1_000_000, 5000)
+    throttle.rate = 10  # every metadata change sets it again
+    assert throttle.exceeded(6000)
+    throttle.rate = 100_000_000
+    assert not throttle.exceeded(6000)

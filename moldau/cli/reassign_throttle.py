@@ -1,0 +1,154 @@
+"""The throttle of `moldau reassign`: the commands `throttle` and `wait`, and the steps that other commands use."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from decimal import Decimal
+from typing import Any
+
+import click
+
+from moldau.cli.errors import CliError, Exit
+from moldau.cli.options import client_overrides, connection_options
+from moldau.cli.output import message
+from moldau.client import replication_throttle as throttling
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.reassignments import Key, Reassignment, under_way
+from moldau.client.wire import Brokers
+from moldau.client.wire_topics import all_topics
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.options import LONG_MAX
+
+POLL_S = 0.5
+OFF = "off"
+HINT_WAIT = "`moldau reassign wait` removes the throttle when the moves have ended"
+_RATE = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,9})?) ?(?:([kKMG])(i?))?B?(?:/s)?")
+_RETRIABLE = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER)
+
+
+class Rate(click.ParamType):
+    """Bytes per second. `Mb` is rejected, because it may mean megabits."""
+
+    name = "RATE"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        rate = 0
+        if found := _RATE.fullmatch(str(value)):
+            number, prefix, binary = found.groups()
+            rate = int(Decimal(number) * (1024 if binary else 1000) ** " KMG".index((prefix or " ").upper()))
+        if not 0 < rate < LONG_MAX:
+            self.fail(f"{value!r} is not a rate: give bytes per second, such as 500000, 50MB or 1GiB", param, ctx)
+        return rate
+
+
+RATE = Rate()
+
+
+@click.command()
+@click.argument("rate", metavar="RATE|off")
+@client_overrides
+@connection_options
+def throttle(connection: Connection, rate: str) -> None:
+    """Set, change or remove the throttle of the moves in progress. RATE is bytes per second and broker, as in 50MB."""
+    if rate == OFF:
+        if not release(connection, lambda _: True):
+            message("no partition is throttled")
+        return
+    limit = RATE.convert(rate, None, None)
+    moves = [move for move in under_way(connection) if move.adding]
+    if not moves:
+        hint = "`moldau reassign apply --throttle RATE` starts moves with a throttle"
+        raise CliError("no partition is being copied", code=Exit.NOT_FOUND, hint=hint)
+    _set(connection, moves, limit)
+    message(HINT_WAIT)
+
+
+@click.command()
+@client_overrides
+@connection_options
+def wait(connection: Connection) -> None:
+    """Wait until no partition is being moved, then remove the throttle."""
+    wait_and_release(connection, None)
+
+
+def throttle_plan(connection: Connection, targets: Mapping[Key, Sequence[int]], rate: int) -> None:
+    """Throttle the moves of a plan. This comes before they start, so that nothing is copied at full speed."""
+    adding = {(move.topic, move.partition): move.adding for move in under_way(connection)}
+    with Brokers(connection) as brokers:
+        replicas = {(name, p.id): p.replicas for name, topic in all_topics(brokers).items() for p in topic.partitions}
+    current = {key: [id for id in ids if id not in adding.get(key, ())] for key, ids in replicas.items()}
+    _set(connection, throttling.planned_moves(current, targets), rate)
+
+
+def _set(connection: Connection, moves: Sequence[Reassignment], rate: int) -> None:
+    with Brokers(connection) as brokers:
+        unreachable = throttling.set_throttle(brokers, moves, rate, connection.timeout_s)
+    for id in unreachable:
+        message(f"warning: broker {id} does not respond and did not get the rate; `moldau reassign throttle` sets it")
+    message(f"{sum(bool(move.adding) for move in moves)} partitions are throttled to {rate:,} bytes/s per broker")
+
+
+def release(connection: Connection, is_finished: Callable[[Key], bool]) -> bool:
+    """Remove the throttle of finished partitions. Returns whether any had one."""
+    with Brokers(connection) as brokers:
+        released = throttling.remove_throttle(brokers, is_finished, connection.timeout_s)
+    if released:
+        message(f"removed the throttle of {len(released)} partitions")
+    return bool(released)
+
+
+def release_idle(connection: Connection, selected: Callable[[Key], bool]) -> None:
+    """Remove the throttle of the selected partitions that are not being moved."""
+    moving = _moving(connection)
+    release(connection, lambda key: selected(key) and key not in moving)
+
+
+def wait_and_release(connection: Connection, keys: Collection[Key] | None) -> None:
+    """Wait for the moves of these partitions, or of all, and remove their throttle."""
+
+    def selected(key: Key) -> bool:
+        return keys is None or key in keys
+
+    try:
+        left, reported = sum(map(selected, _moving(connection))), ""
+        while left:
+            time.sleep(POLL_S)
+            try:
+                left = sum(map(selected, _moving(connection)))
+                state = f"{left} partitions are still being moved"
+            except (Unreachable, KafkaError) as error:  # a long move outlasts restarts and controller elections
+                if isinstance(error, KafkaError) and error.code not in _RETRIABLE:
+                    raise
+                state = f"{error}: trying again"
+            if left and state != reported:
+                message(reported := state)
+        message("the moves have ended")
+        release_idle(connection, selected)
+    except KeyboardInterrupt:
+        message(f"\nthe moves continue; {HINT_WAIT}")
+        raise
+
+
+def report_throttle(connection: Connection, moves: Sequence[Reassignment]) -> None:
+    """Tell the rate of the moves, and warn of a throttle that has outlived its move."""
+    with Brokers(connection) as brokers:
+        throttled = throttling.partitions_of(throttling.replica_lists(brokers))
+        try:
+            rates = throttling.rates(brokers) if throttled else set()
+        except KafkaError as error:
+            if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                raise
+            rates = set()
+    moving = {(move.topic, move.partition) for move in moves}
+    if active := throttled & moving:
+        shown = f" to {' or '.join(f'{rate:,}' for rate in sorted(rates))} bytes/s per broker" if rates else ""
+        message(f"{len(active)} partitions are throttled{shown}")
+    if idle := throttled - moving:
+        message(f"warning: {len(idle)} partitions are throttled but not being moved; {HINT_WAIT}")
+
+
+def _moving(connection: Connection) -> set[Key]:
+    return {(move.topic, move.partition) for move in under_way(connection)}

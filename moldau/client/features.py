@@ -1,0 +1,47 @@
+"""The feature levels of a cluster, and changes to them. Rejections are raised as KafkaError."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from moldau.client.wire import Brokers, checked
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from moldau.core.protocol.messages.update_features import (
+    FeatureUpdateKey,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
+
+UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
+
+
+@dataclass(frozen=True, slots=True)
+class Feature:
+    """`level` is the cluster's finalized level (0: disabled). The range is that of the broker that responded."""
+
+    name: str
+    level: int
+    min_supported: int
+    max_supported: int
+
+
+def describe_features(brokers: Brokers) -> list[Feature]:
+    """All features that are supported or finalized, sorted by name."""
+    response = brokers.any.ask(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse)
+    checked(response.error_code)
+    levels = {each.name: each.max_version_level for each in response.finalized_features}
+    ranges = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
+    return [Feature(name, levels.get(name, 0), *ranges.get(name, (0, 0))) for name in sorted({*levels, *ranges})]
+
+
+def update_features(
+    brokers: Brokers, levels: Mapping[str, int], upgrade_type: int, *, timeout_s: float, validate_only: bool = False
+) -> None:
+    """Finalize new levels."""
+    updates = [FeatureUpdateKey(name, level, upgrade_type=upgrade_type) for name, level in levels.items()]
+    request = UpdateFeaturesRequest(int(timeout_s * 1000), updates, validate_only)
+    response = brokers.any.ask(request, UpdateFeaturesResponse)
+    checked(response.error_code, response.error_message)
+    for result in response.results:  # before version 2, each feature has its own result
+        checked(result.error_code, f"{result.feature}: {result.error_message}")
