@@ -119,9 +119,8 @@ class Reader:
             return found
         if not found.structured or found.problem:
             return Content("masked", None, UNDECODED, None)
-        # The masked value is written again, so its numbers must keep their digits.
         try:
-            value = found.value if found.schema else exact_json.loads(data)
+            value = found.value
             for part in parts:
                 opaque = _OPAQUE if found.kind == "protobuf" else ()
                 value = without(value, (*part.fields, *opaque), part.text)
@@ -151,7 +150,7 @@ def plain(data: bytes) -> Content:
     start = data.lstrip()[:1]
     if start and start[0] in NUMBERS_FROM:
         try:
-            value = msgspec.json.decode(data)
+            value = exact_json.loads(data)
             return Content("json" if isinstance(value, dict | list) else "text", value, text, data)
         except (msgspec.DecodeError, RecursionError, ValueError):
             pass

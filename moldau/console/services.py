@@ -5,12 +5,13 @@ Passwords and tokens go only to where nobody else can read them: over TLS, or to
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
 from moldau.client.cluster_state import ClusterState, may
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
+from moldau.client.group_lag import SINK_GROUP_PREFIX
 from moldau.console.cache import Timed
 from moldau.console.page import Context, PageError
 from moldau.console.watching import seen
@@ -76,21 +77,36 @@ def connectors_seen(context: Context) -> Timed[list[ConnectorStatus]]:
         return Timed([], 0.0)
     try:
         found, age_s, problem = context.login.snapshot("connectors", lambda _: connect(context).connectors())
-        state = seen(context.login).value.state
-        return Timed(visible_connectors(found, state), age_s, problem)
+        view = seen(context.login).value
+        return Timed(visible_connectors(found, view.state, view.groups), age_s, problem)
     except MoldauError as error:
         return Timed([], 0.0, str(error))
 
 
-def visible_connectors(connectors: Iterable[ConnectorStatus], state: ClusterState) -> list[ConnectorStatus]:
+def visible_connectors(
+    connectors: Iterable[ConnectorStatus], state: ClusterState, groups: Collection[str] = ()
+) -> list[ConnectorStatus]:
     """Those that the user may know of. The workers do not know who asks, so the user's view of the cluster decides.
 
-    A connector that lists no topics (it has a pattern or a prefix) is visible only with a right on the cluster.
+    Teams read each other's topics, so a connector is the user's only if they may write its topics, or see them and its
+    consumer group. One that lists no topics (it has a pattern or a prefix) is visible only with a right on the cluster.
     """
     if any(may(state.operations, each) for each in (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER)):
         return list(connectors)
     visible = {topic.name for topic in state.topics}
-    return [each for each in connectors if (topics := connector_topics(each.config)) and visible.issuperset(topics)]
+    writable = {topic.name for topic in state.topics if may(topic.operations, Operation.WRITE)}
+
+    def is_own(connector: ConnectorStatus) -> bool:
+        topics = connector_topics(connector.config)
+        has_group = connector.kind == "sink" and sink_group(connector) in groups
+        return bool(topics) and (visible if has_group else writable).issuperset(topics)
+
+    return list(filter(is_own, connectors))
+
+
+def sink_group(sink: ConnectorStatus) -> str:
+    """The consumer group of a sink connector."""
+    return sink.config.get("consumer.override.group.id") or f"{SINK_GROUP_PREFIX}{sink.name}"
 
 
 def connector_topics(config: Mapping[str, str]) -> list[str]:

@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from moldau.client.connect_rest import ConnectorStatus
-from moldau.client.group_lag import SINK_GROUP_PREFIX
 from moldau.console.page import Context
 from moldau.console.pages.topics import survey
+from moldau.console.services import sink_group
 from moldau.console.watching import seen
 
 
@@ -22,7 +22,7 @@ class SinkLag(NamedTuple):
 
 def sink_lag(context: Context, sink: ConnectorStatus) -> SinkLag:
     """Records in the topics that the user may see. Without a committed offset, a sink starts at the oldest record."""
-    name = sink.config.get("consumer.override.group.id") or f"{SINK_GROUP_PREFIX}{sink.name}"
+    name = sink_group(sink)
     group = seen(context.login).value.groups.get(name)
     found = context.login.survey("topics", survey).value
     keys = [key for topic in subscribed(sink.config, found.topics) for key in found.topics[topic].keys]

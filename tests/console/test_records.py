@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from moldau.console.expressions import compile_expression
 from moldau.console.masking import HIDDEN, Mask, Part
 from moldau.console.records import UNDECODED, Reader, as_object, plain, pretty
 from moldau.core.protocol.batch import Record
@@ -99,3 +100,8 @@ def test_exports_keep_bytes_that_are_not_decoded() -> None:
     decoded = Reader("t", Mask(), lambda *_: ({"a": 1}, "AVRO", "0", "")).shown(0, record)
     assert as_object(failed)["value_base64"] == as_object(decoded, raw=True)["value_base64"] == record.value
     assert as_object(decoded)["value"] == {"a": 1}
+
+
+def test_filters_see_all_digits_of_json_without_a_schema() -> None:
+    names = {"value": plain(b'{"price": 0.10000000000000000001, "large": 1e999}').value}
+    assert compile_expression('value["price"] > 0.1 and value["large"] > 1e308')(names)

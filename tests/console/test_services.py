@@ -87,3 +87,12 @@ def test_a_team_sees_only_the_connectors_of_its_topics() -> None:
     team, admin = (ClusterState("", 0, (), topics, operations=bits) for bits in (0, 1 << Operation.DESCRIBE))
     assert [each.name for each in visible_connectors(every, team)] == ["own"]
     assert visible_connectors(every, admin) == every
+
+
+def test_reading_a_topic_does_not_show_the_connectors_of_other_teams() -> None:
+    every = [
+        ConnectorStatus("blue.source", "source", "RUNNING", "", (), {"topic": "public"}),
+        *(ConnectorStatus(name, "sink", "RUNNING", "", (), {"topics": "public"}) for name in ("blue.sink", "red.sink")),
+    ]
+    red = ClusterState("", 0, (), (TopicState("public", "", False, (), 1 << Operation.READ),), operations=0)
+    assert [each.name for each in visible_connectors(every, red, {"connect-red.sink"})] == ["red.sink"]

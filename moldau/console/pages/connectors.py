@@ -82,7 +82,8 @@ def show_one(context: Context) -> Response:
         if error.status == 404:
             raise NotFound(f"Connector {name} is not there.") from None
         raise
-    if not visible_connectors([found], seen(context.login).value.state):
+    view = seen(context.login).value
+    if not visible_connectors([found], view.state, view.groups):
         raise NotFound(f"Connector {name} is not there.")
     try:
         offsets = client.offsets(name)
