@@ -47,6 +47,7 @@ class Right(NamedTuple):
     prefix: str = ""
     optional: str = ""
     is_vital: bool = True
+    warning: str = ""  # for the administrator who is about to grant it
 
     def __str__(self) -> str:
         resource = f"prefixed {shlex.quote(self.prefix)}" if self.prefix else shlex.quote(self.name)
@@ -64,6 +65,14 @@ def require_rights(connection: Connection, rights: Sequence[Right]) -> None:
         logger.warning("Starting without %s, which may be needed later. %s", missing[0], _advice(connection, missing))
 
 
+def is_denial(error: BaseException) -> bool:
+    """Whether it is librdkafka's error for a missing right, which trying again does not cure."""
+    from confluent_kafka import KafkaError, KafkaException
+
+    cause = error.args[0] if isinstance(error, KafkaException) and error.args else None
+    return isinstance(cause, KafkaError) and cause.code() in CODES.values()
+
+
 def explanation(connection: Connection, missing: Sequence[Right]) -> str:
     """The error message for rights that are missing."""
     return f"Authorization failed: it takes {missing[0]}. {_advice(connection, missing)}"
@@ -72,7 +81,8 @@ def explanation(connection: Connection, missing: Sequence[Right]) -> str:
 def _advice(connection: Connection, missing: Sequence[Right]) -> str:
     principal = shlex.quote(_principal(connection))
     commands = dict.fromkeys(f"`moldau acl create allow {principal} {right}`" for right in missing)
-    return f"An administrator can add what is missing: {', '.join(commands)}"
+    warnings = dict.fromkeys(right.warning for right in missing if right.warning)
+    return ". ".join([f"An administrator can add what is missing: {', '.join(commands)}", *warnings])
 
 
 def has_identity(connection: Connection) -> bool:

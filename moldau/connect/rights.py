@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from confluent_kafka import KafkaError, KafkaException
-
 from moldau.client.config import Connection
 from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID
 from moldau.client.rights import Right, require_rights
@@ -27,23 +25,18 @@ def require_source_rights(
     topic = config.given.get("topic", "")
     # A user's class may store no positions, and its `topic` may be one of another system.
     is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
-    reading = [Right("read,create,describe-configs", TOPIC, offsets_topic)]
-    writing = [Right("write", TOPIC, offsets_topic, is_vital=is_known)]
+    warning = _SHARED if offsets_topic == SHARED_TOPIC else ""
+    reading = [Right("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
+    writing = [Right("write", TOPIC, offsets_topic, is_vital=is_known, warning=warning)]
     if transactional_id:
         writing.append(Right("write", TRANSACTIONAL_ID, transactional_id))
     if topic and "$" not in topic and not config.given.get("transforms"):  # otherwise the name is not known yet
         writing.append(Right("write", TOPIC, topic, is_vital=is_known))
-    try:
-        if any(name.startswith(_LOGIN) for name in config.client):
-            require_rights(connection, reading)
-            require_rights(_own_connection(connection, config), writing)
-        else:
-            require_rights(connection, reading + writing)
-    except KafkaException as error:
-        denied = error.args[0]
-        if f"on topic {SHARED_TOPIC}`" not in denied.str():
-            raise
-        raise KafkaException(KafkaError(denied.code(), f"{denied.str()}. {_SHARED}")) from None
+    if any(name.startswith(_LOGIN) for name in config.client):
+        require_rights(connection, reading)
+        require_rights(_own_connection(connection, config), writing)
+    else:
+        require_rights(connection, reading + writing)
 
 
 def require_sink_rights(

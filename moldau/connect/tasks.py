@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable
 from enum import StrEnum
 
+from moldau.client.rights import is_denial
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
@@ -129,7 +130,8 @@ class Task:
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
                 self.failure, self.trace, self.state = error, trace_of(error), State.FAILED
                 wait_s = self._backoff.failed() if not isinstance(error, TakenOver) else self._backoff.longest_s
-                if self.once and (self._backoff.tries == _ONCE_TRIES or isinstance(error, TaskFailed | ConfigError)):
+                is_final = isinstance(error, TaskFailed | ConfigError) or is_denial(error)
+                if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
                     return
                 if self.stopping.asked:
                     logger.warning("%s stopped before it could commit: %s", self.name, summary(error))

@@ -11,7 +11,9 @@ from confluent_kafka import KafkaException
 
 from moldau.client.config import Connection
 from moldau.connect import rights
-from tests.support.connect_rig import Rig, until
+from moldau.connect.config import WorkerSettings
+from moldau.connect.worker import Worker
+from tests.support.connect_rig import QUICK, Rig, until
 from tests.support.teams import advised, team_in
 
 
@@ -61,3 +63,13 @@ def test_a_denied_dead_letter_topic_is_named(tmp_path: Path, caplog: pytest.LogC
             until(lambda: "Authorization failed: it takes write on topic bad" in caplog.text)
         assert "Starting without write on topic bad" in caplog.text
         assert advised(caplog.text) == ["write on topic bad"]
+
+
+def test_once_does_not_try_again_without_rights(tmp_path: Path) -> None:
+    with team_in(tmp_path / "data") as team:
+        worker = Worker(WorkerSettings(QUICK), team.bob, once=True)
+        (task,) = worker.create(Rig(tmp_path, team.bob).source()).tasks
+        until(lambda: not task.alive)
+        worker.close()
+    assert "write on topic lines" in advised(task.failure)
+    assert task.restarts == 0

@@ -79,6 +79,20 @@ def test_connectors(tenant: Callable[..., Connection], admin: Connection, tmp_pa
             until(lambda count=5 * start: len(written(sink.output)) == count)
 
 
+def test_teams_with_sources_of_the_same_name(
+    tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
+) -> None:
+    for team in ("red", "blue"):
+        Cluster(admin).create_topic(team, 1, 1, {})
+        rig = Rig(tmp_path, tenant(team, "source connector NAME of a team", TOPIC=team, NAME="lines", GROUP=team))
+        if team == "red":
+            rig.grow(3)  # both read this file from its beginning
+        with rig.worker(group_id=team) as worker:
+            worker.create(rig.source(topic=team))
+            until(lambda team=team: len(Rig(tmp_path, admin).values(team)) == 3)
+        assert {topic.name for topic in Cluster(rig.connection).topics()} == {team, f"{team}-offsets"}
+
+
 def test_a_source_whose_transactional_id_is_denied(tenant: Callable[..., Connection], tmp_path: Path) -> None:
     """What is fatal to its producer comes again when that is closed, and must not take the place of the reason."""
     rig = Rig(tmp_path, tenant("idless", "source connector NAME", TOPIC="lines", NAME="other"))

@@ -34,6 +34,10 @@ from moldau.client.rights import CODES, TOPIC, Right, missing_rights, require_ri
 NAME = "_moldau-applied"
 DEFAULT_SET = "default"
 READ_S = 60.0
+SHARED = (
+    f"Whoever may write {NAME} decides what --prune deletes for every set there: if teams share this cluster, "
+    "use --set NAME instead, which has its own topic"
+)
 
 
 def topic_of(name: str) -> str:
@@ -74,6 +78,9 @@ class Ledger:
         has_records, self.made = bool(self.made), {}
         return NAME if has_records else own
 
+    def _right(self, operations: str, optional: str) -> Right:
+        return Right(operations, TOPIC, self.topic, optional=optional, warning=SHARED if self.topic == NAME else "")
+
     def _is_allowed(self, topic: str, operations: str) -> bool:
         return not missing_rights(self._connection, [Right(operations, TOPIC, topic)])
 
@@ -89,7 +96,7 @@ class Ledger:
 
     def load(self) -> None:
         """Read the topic, if it is there. Raises Unreachable, KafkaError, KafkaException."""
-        needed = [Right("read", TOPIC, self.topic, optional="write,create")]
+        needed = [self._right("read", optional="write,create")]
         try:
             self._cluster.topics([self.topic])
         except NotFound:
@@ -153,7 +160,7 @@ class Ledger:
         """See that the topic is there. Raises KafkaException."""
         if self._there:
             return
-        require_rights(self._connection, [Right("write,create", TOPIC, self.topic, optional="read")])
+        require_rights(self._connection, [self._right("write,create", optional="read")])
         try:
             self._cluster.topics([self.topic])
         except NotFound:
