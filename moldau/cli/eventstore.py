@@ -7,6 +7,7 @@ import json
 import os
 import time
 import traceback
+from collections import Counter
 from collections.abc import Coroutine
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -23,11 +24,12 @@ from moldau.core.base.errors import MoldauError
 
 if TYPE_CHECKING:
     from moldau.eventstore import Progress
-    from moldau.eventstore.log import Stored
+    from moldau.eventstore.log import Payload, Stored
 
 T = TypeVar("T")
 
 TOLD_EVERY_S = 5.0
+SHOWN_MAX = 200  # characters of a rejected event in the error message
 COLUMNS = ("stream", "version", "time", "type", "data")
 
 
@@ -74,8 +76,10 @@ def create(connection: Connection, topic: str, partitions: int) -> None:
 @connection_options
 def read(connection: Connection, topic: str, stream: str | None, after: int, limit: int, output: str) -> None:
     """Show events: of one STREAM, or all."""
-    found = _run(_read(connection, topic, stream, after, limit))
-    emit_rows(output, COLUMNS, [_row(event) for event in found])
+    found = _run(_read(connection, topic, stream, after, limit + 1))
+    emit_rows(output, COLUMNS, [_row(event) for event in found[:limit]])
+    if len(found) > limit:
+        message(f"there are more than {limit:,} events: raise --limit to see them")
 
 
 async def _read(connection: Connection, topic: str, stream: str | None, after: int, limit: int) -> list[Stored]:
@@ -101,7 +105,7 @@ def _row(event: Stored) -> dict[str, Any]:
     when = datetime.fromtimestamp(event.time_ms / 1000, UTC).isoformat(timespec="milliseconds")
     try:
         data = json.loads(event.data)
-    except ValueError:
+    except (ValueError, RecursionError):
         data = event.data.decode("utf-8", "replace")
     place = {"partition": event.partition, "offset": event.offset, "id": event.id}
     return {
@@ -132,19 +136,9 @@ def append(
     Example:
       moldau eventstore append accounts acc-1 --expected 0 '{"type": "account-opened", "owner": "Ann"}'
     """
-    from moldau.eventstore.log import Payload
     from moldau.eventstore.native import TopicLog
 
-    payloads = []
-    for text in events:
-        try:
-            event = json.loads(text)
-            if not isinstance(event["type"], str):
-                raise TypeError
-            # NaN and Infinity are not JSON: no store could read the event.
-            payloads.append(Payload(event["type"], json.dumps(event, ensure_ascii=False, allow_nan=False).encode()))
-        except (ValueError, KeyError, TypeError):
-            raise CliError(f'{text} is no JSON object with a "type"', code=Exit.USAGE) from None
+    payloads = [_payload(text) for text in events]
 
     async def work() -> None:
         log = TopicLog(connection, topic, partitions=0)
@@ -159,15 +153,48 @@ def append(
     emit_object(output, {"stream": stream, "version": version}, lambda: [f"{stream} is at version {version}"])
 
 
+def _payload(text: str) -> Payload:
+    """The event as it was typed, so that long numbers keep their digits. Raises CliError if no store could read it."""
+    import msgspec
+
+    from moldau.eventstore.codec import check_depth
+    from moldau.eventstore.log import Payload
+
+    data = text.strip().encode()
+    try:
+        event = msgspec.json.decode(data)  # as strict as a store: no NaN, no lone surrogates
+        check_depth(data)
+        json.loads(data, object_pairs_hook=_reject_repeated_names)
+    except RecursionError:
+        reason = ": it is nested too deeply"
+    except (ValueError, msgspec.MsgspecError) as error:
+        reason = f": {error}"
+    else:
+        if isinstance(event, dict) and isinstance(event.get("type"), str):
+            return Payload(event["type"], data)
+        reason = ""
+    shown = text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
+    raise CliError(f'{shown} is no JSON object with a "type"{reason}', code=Exit.USAGE)
+
+
+def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:
+    for name, count in Counter(name for name, _ in pairs).items():
+        if count > 1:
+            raise ValueError(f"the name {name!r} is repeated")
+
+
 @eventstore.command()
 @click.argument("projection", metavar="MODULE:PROJECTION")
 @click.argument("store", metavar="MODULE:STORE")
 @click.option("--database", required=True, envvar="MOLDAU_DATABASE", help="Its address, as SQLAlchemy has it.")
 @click.option("--once", is_flag=True, help="End when the view has all events that are there now.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables first, and begin with the first event.")
+@click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
 @client_overrides
 @connection_options
-def project(connection: Connection, projection: str, store: str, database: str, once: bool, rebuild: bool) -> None:
+def project(
+    connection: Connection, projection: str, store: str, database: str, once: bool, rebuild: bool, skip_deleted: bool
+) -> None:
     """Keep a view of a store's events in a SQL database.
 
     MODULE is found from the current directory. The store's own connection does not count, -b and the others do.
@@ -188,7 +215,7 @@ def project(connection: Connection, projection: str, store: str, database: str, 
     async def work() -> None:
         async with events:
             try:
-                await view.run(events, database, once=once, rebuild=rebuild, progress=told)
+                await view.run(events, database, once=once, rebuild=rebuild, progress=told, skip_deleted=skip_deleted)
             except MoldauError:
                 raise
             except Exception as error:  # noqa: BLE001 - of a handler, which is not ours

@@ -6,7 +6,7 @@ All that is public stands in `__all__`; `docs/eventstore.md` shows it whole.
 from __future__ import annotations
 
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.errors import Conflict, InvalidEvent, StoreError, UnknownEvent
+from moldau.eventstore.errors import Conflict, EventsDeleted, InvalidEvent, StoreError, UnknownEvent
 from moldau.eventstore.memory import MemoryLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projection import Progress, Projection
@@ -17,6 +17,7 @@ __all__ = [
     "Batch",
     "Conflict",
     "Decider",
+    "EventsDeleted",
     "InvalidEvent",
     "MemoryLog",
     "Position",

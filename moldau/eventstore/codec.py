@@ -18,6 +18,11 @@ from moldau.worker.user_code import require_sync, sync_result
 
 Upcast = Callable[[dict[str, Any]], msgspec.Struct]
 
+# Python's recursion limit counts the caller's frames too, and a reader's stack may be deeper than the writer's.
+_SPARE_DEPTH = 200
+# msgspec raises the last two for invalid UTF-8 and for deep nesting.
+_UNREADABLE = (msgspec.MsgspecError, UnicodeError, RecursionError)
+
 
 class Codec:
     """The events of one store. `upcast`: by the name of an old type, what makes one of today's events of its fields."""
@@ -59,10 +64,13 @@ class Codec:
         name = self._names.get(type(event))
         if name is None:
             raise TypeError(f"{type(event).__name__} is not among the events of this store")
-        data = self._encode(event)
         try:
+            data = self._encode(event)
             decoded = self._one.decode(data)
-        except msgspec.MsgspecError as error:
+            check_depth(data)
+        except RecursionError:
+            raise InvalidEvent(f"{type(event).__name__} was not appended: it is nested too deeply") from None
+        except _UNREADABLE as error:
             raise InvalidEvent(
                 f"{type(event).__name__} was not appended, because it could not be read back: {error}. "
                 "Give its fields values of their declared types"
@@ -79,8 +87,9 @@ class Codec:
         if stored.type in self._upcast:
             return True
         names = [stored.type] if stored.type else []
-        with contextlib.suppress(msgspec.MsgspecError, KeyError):  # other producers may omit the header
-            names.append(msgspec.json.decode(stored.data, type=dict[str, Any])[self._tag_field])
+        with contextlib.suppress(*_UNREADABLE, KeyError):  # other producers may omit the header
+            fields = msgspec.json.decode(stored.data, type=dict[str, msgspec.Raw])
+            names.append(msgspec.json.decode(fields[self._tag_field]))
         tags = [each.__struct_config__.tag for each in types if issubclass(each, msgspec.Struct)]
         return not names or any(name in tags for name in names)
 
@@ -91,7 +100,7 @@ class Codec:
             if upcast is None:
                 return self._one.decode(stored.data)
             fields = msgspec.json.decode(stored.data, type=dict[str, Any])
-        except msgspec.MsgspecError as error:
+        except _UNREADABLE as error:
             raise UnknownEvent(self._problem(stored, str(error))) from None
         fields.pop(self._tag_field, None)
         return sync_result(upcast(fields), f"the upcaster of {stored.type!r}")
@@ -103,7 +112,7 @@ class Codec:
         """
         try:
             found: list[Any] = self._many.decode(b"[" + b",".join(data) + b"]")
-        except msgspec.MsgspecError:
+        except _UNREADABLE:
             return None
         return found
 
@@ -114,6 +123,12 @@ class Codec:
         if stored.type not in self._known:
             return f"{where} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
         return f"{where} does not fit its type {stored.type!r}: {why}"
+
+
+def check_depth(data: bytes) -> None:
+    """Raises RecursionError for JSON that is nested so deeply that a reader might fail on it."""
+    if len(data) > 2 * _SPARE_DEPTH:
+        msgspec.json.decode(b"[" * _SPARE_DEPTH + data + b"]" * _SPARE_DEPTH, type=msgspec.Raw)
 
 
 def _has_non_finite(value: Any) -> bool:

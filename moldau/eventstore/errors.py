@@ -19,6 +19,10 @@ class Conflict(StoreError):
         self.actual = actual
 
 
+class EventsDeleted(StoreError):
+    """The events that a reader needs next were deleted from the topic."""
+
+
 class InvalidEvent(StoreError):
     """An event that could not be read back as it is. Nothing was appended."""
 

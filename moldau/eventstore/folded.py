@@ -48,6 +48,10 @@ class Folded:
             return None
         return kept if kept is not None and kept.log_start == log_start else None
 
+    def touch(self, decider: Decider[Any, Any], stream: str) -> None:
+        """Mark a cached state as the most recently used."""
+        self._kept[decider, stream] = self._kept.pop((decider, stream))
+
     def put(self, decider: Decider[Any, Any], stream: str, kept: Kept) -> None:
         """Keep a state, if that can be."""
         try:

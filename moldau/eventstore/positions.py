@@ -1,24 +1,42 @@
-"""How far a reader of all events is: an offset per partition, as a value and as a text to keep."""
+"""Where a reader of all events continues: an offset per partition and the topic's id, as a value and as text.
+
+3,0,5@0f6c…   the offsets, then the topic's id in hex
+3,0,5         without an id: accepted for any topic with as many partitions
+"""
 
 from __future__ import annotations
 
 from typing import NamedTuple, Self
 
 
-class Position(NamedTuple):
-    """The next offset of each partition. `str` gives a text, `parse` reads it."""
-
+class _Offsets(NamedTuple):
     offsets: tuple[int, ...]
 
+
+class Position(_Offsets):
+    """The next offset of each partition. `str` gives a text to store, `parse` reads it.
+
+    `topic_id` is empty if unknown. It is not a field of the tuple, so positions unpack, compare and sort by offsets.
+    """
+
+    topic_id: str = ""
+
+    def __new__(cls, offsets: tuple[int, ...], topic_id: str = "") -> Self:
+        position = tuple.__new__(cls, (offsets,))
+        position.topic_id = topic_id
+        return position
+
     def __str__(self) -> str:
-        return ",".join(map(str, self.offsets))
+        offsets = ",".join(map(str, self.offsets))
+        return f"{offsets}@{self.topic_id}" if self.topic_id else offsets
 
     @classmethod
     def parse(cls, text: str) -> Self:
         """Raises ValueError."""
-        return cls(tuple(int(part) for part in text.split(",")))
+        offsets, _, topic_id = text.strip().partition("@")
+        return cls(tuple(int(part) for part in offsets.split(",")), topic_id)
 
     def behind(self, partition: int, next_offset: int) -> Position:
         """The position with another offset for one partition."""
         offsets = self.offsets
-        return Position((*offsets[:partition], next_offset, *offsets[partition + 1 :]))
+        return Position((*offsets[:partition], next_offset, *offsets[partition + 1 :]), self.topic_id)

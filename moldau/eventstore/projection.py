@@ -25,6 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from moldau.client.errors import Unreachable
+from moldau.eventstore.errors import EventsDeleted
 from moldau.eventstore.positions import Position
 from moldau.eventstore.store import Recorded, Store
 from moldau.worker.backoff import Backoff
@@ -96,13 +97,15 @@ class Projection:
         once: bool = False,
         rebuild: bool = False,
         progress: Callable[[Progress], None] | None = None,
+        skip_deleted: bool = False,
     ) -> None:
         """Keep the view up with the store, until cancelled; with `once`, up to the newest event as of now.
 
         `rebuild` empties the tables first, and begins with the first event. If a rebuild was interrupted, the next run
         (without `rebuild`) goes on with it. `progress` is called after each transaction. Two processes may run the same
         view: each event still counts once. Raises what a handler raises; then nothing of that transaction counts.
-        A database or a cluster that is away later on is waited for.
+        A database or a cluster that is away later on is waited for. Raises EventsDeleted if the events after the view's
+        checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
         """
         from moldau.eventstore.views import DatabaseAway, MovedOn, View
 
@@ -115,7 +118,15 @@ class Projection:
                 backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, random.random)
                 while True:
                     try:
-                        await self._run(store, view, thread, once=once, rebuild=rebuild, progress=progress)
+                        await self._run(
+                            store,
+                            view,
+                            thread,
+                            once=once,
+                            rebuild=rebuild,
+                            progress=progress,
+                            skip_deleted=skip_deleted,
+                        )
                     except MovedOn as error:
                         log.info("%s: going on from where it is", error)
                         rebuild = False
@@ -140,6 +151,7 @@ class Projection:
         once: bool,
         rebuild: bool,
         progress: Callable[[Progress], None] | None,
+        skip_deleted: bool,
     ) -> None:
         async def call(function: Callable[[], T]) -> T:
             return await asyncio.get_running_loop().run_in_executor(thread, function)
@@ -149,8 +161,17 @@ class Projection:
         begun, first = time.monotonic(), sum(position.offsets)
         if once and _reached(position, end):
             return
-        async with aclosing(store.batches(after=position, needed=self._handlers)) as batches:
-            async for batch in batches:
+        async with aclosing(store.batches(after=position, needed=self._handlers, skip_deleted=skip_deleted)) as batches:
+            while True:
+                try:
+                    batch = await anext(batches)
+                except EventsDeleted as error:
+                    # Raises MovedOn if another process applied them in time.
+                    await call(partial(view.advance, position, position, []))
+                    raise EventsDeleted(
+                        f"the view {self.name} would miss events: {error}. Restore the topic from a backup, or "
+                        "continue without them: skip_deleted=True, or --skip-deleted"
+                    ) from None
                 for start in range(0, max(1, len(batch.events)), AT_ONCE):
                     events = batch.events[start : start + AT_ONCE]
                     last = start + AT_ONCE >= len(batch.events)

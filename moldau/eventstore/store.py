@@ -13,7 +13,7 @@ import asyncio
 import logging
 import os
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import UTC, datetime
 from types import TracebackType
@@ -27,7 +27,7 @@ from moldau.client.errors import Unreachable
 from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.eventstore.codec import Codec, Upcast
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.errors import Conflict, StoreError, UnknownEvent
+from moldau.eventstore.errors import Conflict, EventsDeleted, StoreError, UnknownEvent
 from moldau.eventstore.folded import Folded, Kept
 from moldau.eventstore.following import Follower
 from moldau.eventstore.index import StreamIndex
@@ -242,7 +242,7 @@ class Store:
         return None if found is None else Appended(found[1], self._behind(stream, found[2] + 1))
 
     def _behind(self, stream: str, next_offset: int) -> Position:
-        return Position((0,) * self._log.partitions).behind(self._log.partition_of(stream), next_offset)
+        return self._begin(None).behind(self._log.partition_of(stream), next_offset)
 
     async def handle(
         self, decider: Decider[C, S], stream: str | UUID, command: C, *, id: str | UUID | None = None
@@ -264,17 +264,15 @@ class Store:
                 known = self._known(index, stream, id)
                 if known is not None:
                     return known
-            state, version, _ = self._fold(index, decider, stream)
+            (state, version, log_start), rebuild = self._fold(index, decider, stream)
             decided = sync_result(decider.decide(command, state), "a decider's decide")
             events = [self._codec.round_trip(event) for event in decided]
             if not events:
                 return Appended(version, self._behind(stream, index.position(partition)))
             # `decide` may have changed a mutable state, so the events are tried on the one that a load would give.
-            before = self._fold(index, decider, stream)
-            if before.version != version:
-                continue  # another process shares the index, and added to it
+            state = rebuild()
             try:
-                state = _evolve(decider, before.state, [decoded for _, decoded in events])
+                state = _evolve(decider, state, [decoded for _, decoded in events])
             except Exception as error:
                 error.add_note(f"evolve failed on a new event of stream {stream!r}: nothing was appended")
                 raise
@@ -283,7 +281,7 @@ class Store:
             except Conflict:
                 continue
             if not id:  # with a caller's id, the stored events may be those of another attempt
-                self._folded.put(decider, stream, Kept(state, appended.version, before.log_start))
+                self._folded.put(decider, stream, Kept(state, appended.version, log_start))
             return appended
 
     # -- reading
@@ -294,26 +292,36 @@ class Store:
         Raises UnknownEvent, and StoreError if the stream's first events were deleted.
         """
         stream = _text(stream, "stream")
-        state, version, _ = self._fold(await self._caught_up(stream), decider, stream)
+        (state, version, _), _ = self._fold(await self._caught_up(stream), decider, stream)
         return state, version
 
-    def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> Kept:
+    def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> tuple[Kept, Callable[[], S]]:
+        """The stream's state, and a function that returns it again as it was before anyone could change it."""
         start = index.start(self._log.partition_of(stream))
         kept = self._folded.get(decider, stream, start)
         after = 0 if kept is None else kept.version
         data, version = index.data(stream, after)
-        events = self._codec.decode_all(data)
-        if events is None:
-            events = [self._codec.decode(stored) for stored in index.events(stream, after + 1, version)]
+        if kept is not None and version == after:
+            self._folded.touch(decider, stream)
+            return kept, lambda: kept.state
         if kept is None and version and (first := index.first_version(stream)) != 1:
             raise StoreError(
                 f"stream {stream!r} cannot be loaded: its events before version {first or version + 1} were deleted "
                 f"from the topic {self.topic}. Restore the topic from a backup; `read` returns the remaining events"
             )
-        state = sync_result(decider.initial(), "a decider's initial") if kept is None else kept.state
-        folded = Kept(_evolve(decider, state, events), version, start)
+
+        def replay() -> S:
+            events = self._codec.decode_all(data)
+            # Joined with others, an empty value or one with two objects can pass for valid JSON.
+            if events is None or len(events) != version - after:
+                events = [self._codec.decode(stored) for stored in index.events(stream, after + 1, version - after)]
+            state = sync_result(decider.initial(), "a decider's initial") if kept is None else kept.state
+            return _evolve(decider, state, events)
+
+        folded = Kept(replay(), version, start)
         self._folded.put(decider, stream, folded)
-        return folded
+        immutable = self._folded.get(decider, stream, start) is folded  # no other state is cached
+        return folded, (lambda: folded.state) if immutable else replay
 
     async def read(self, stream: str | UUID, *, after: int = 0) -> AsyncIterator[Recorded]:
         """The events of a stream behind version `after`, in order, up to the newest. Raises UnknownEvent."""
@@ -345,11 +353,12 @@ class Store:
                     yield recorded
 
     async def batches(
-        self, *, after: Position | None = None, needed: Collection[type] | None = None
+        self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> AsyncGenerator[Batch]:
         """As `subscribe`, with what came at once: for who works on many events together.
 
-        With `needed`, an event that does not decode is skipped unless it could be of one of these types.
+        With `needed`, an event that does not decode is skipped unless it could be of one of these types. Without
+        `skip_deleted`, raises EventsDeleted if the next events of a partition were deleted after reading it began.
         """
         position = self._begin(after)
         log = self._log.fork()
@@ -363,6 +372,9 @@ class Store:
                 done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     partition, page = asked.pop(task), task.result()
+                    offset = position.offsets[partition]
+                    if not skip_deleted and 0 < offset < page.start_offset:
+                        raise EventsDeleted(self._deleted(partition, offset, page))
                     batch = self._batch(partition, page, position, needed)
                     moved, position = batch.position != position, batch.position
                     asked[ask(partition)] = partition
@@ -374,15 +386,14 @@ class Store:
             await asyncio.gather(*asked, return_exceptions=True)
             await log.close()
 
+    def _deleted(self, partition: int, offset: int, page: Page) -> str:
+        return (
+            f"{self.topic}-{partition}: offsets {offset} to {page.start_offset - 1} were deleted before they were read"
+        )
+
     def _batch(self, partition: int, page: Page, position: Position, needed: Collection[type] | None = None) -> Batch:
         if page.start_offset > position.offsets[partition]:
-            logger.warning(
-                "%s-%d: offsets %d to %d were deleted before they were read; their events are missing",
-                self.topic,
-                partition,
-                position.offsets[partition],
-                page.start_offset - 1,
-            )
+            logger.warning("%s; their events are missing", self._deleted(partition, position.offsets[partition], page))
         events = []
         for stored in page.events:
             position = position.behind(partition, stored.offset + 1)
@@ -395,7 +406,8 @@ class Store:
 
     async def end(self) -> Position:
         """The position behind the newest events."""
-        return Position(tuple([await self._log.end(partition) for partition in range(self._log.partitions)]))
+        offsets = [await self._log.end(partition) for partition in range(self._log.partitions)]
+        return Position(tuple(offsets), self.identity)
 
     @property
     def identity(self) -> str:
@@ -405,10 +417,15 @@ class Store:
     def _begin(self, after: Position | None) -> Position:
         partitions = self._log.partitions
         if after is None:
-            return Position((0,) * partitions)
+            return Position((0,) * partitions, self.identity)
         if len(after.offsets) != partitions:
             raise ValueError(f"position {after} is of another store: this topic has {partitions} partitions")
-        return after
+        if after.topic_id not in ("", self.identity):
+            raise StoreError(
+                f"position {after} is from another topic, or {self.topic} was deleted and created again (its id is "
+                f"{self.identity}). Discard the position and what was built from it, and read from the beginning"
+            )
+        return Position(after.offsets, self.identity)
 
     def _recorded(self, stored: Stored, position: Position) -> Recorded:
         event = self._codec.decode(stored)

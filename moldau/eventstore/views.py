@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from moldau.eventstore.errors import StoreError
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from moldau.eventstore.projection import Projection
     from moldau.eventstore.store import Recorded
 
-_CONFLICTS = ("40001", "40P01")  # no order of transactions, and a deadlock
+_CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
 
 EMPTIED = ""  # as a position: the tables are to be made anew
 
@@ -51,6 +51,41 @@ def _was_in_the_way(error: object) -> bool:
     """Whether another transaction made this one fail: a lock of SQLite, or PostgreSQL's choice between two."""
     state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     return state in _CONFLICTS or getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
+
+
+def _autocommits(connection: Connection) -> bool:
+    """Whether the driver would commit each statement by itself. SQLAlchemy 2.0 has no public way to ask."""
+    driver = connection.connection.dbapi_connection
+    if isinstance(driver, sqlite3.Connection):
+        return not driver.in_transaction and (
+            driver.isolation_level is None or getattr(driver, "autocommit", 0) is True
+        )
+    if (ask := getattr(driver, "get_autocommit", None)) is not None:  # MySQL's drivers
+        return bool(ask())
+    return getattr(driver, "autocommit", False) is True
+
+
+@contextmanager
+def _atomic(connection: Connection) -> Iterator[None]:
+    """A real transaction, also on an AUTOCOMMIT engine, where a checkpoint would be stored without its events."""
+    with connection.begin():
+        if not _autocommits(connection):
+            yield
+            return
+        connection.exec_driver_sql("BEGIN")
+        try:
+            yield
+            connection.exec_driver_sql("COMMIT")
+        except BaseException:
+            if not connection.invalidated:
+                with suppress(DBAPIError):  # the database may have rolled back already
+                    connection.exec_driver_sql("ROLLBACK")
+            raise
+
+
+def _checkpoint(position: Position) -> str:
+    """The offsets only: the topic's id has a column of its own."""
+    return str(Position(position.offsets))
 
 
 class View:
@@ -85,7 +120,7 @@ class View:
             raise DatabaseAway(f"the database cannot be reached: {str(error.orig).strip()}") from None
         with connection:
             try:
-                with connection.begin():
+                with _atomic(connection):
                     yield connection
             except DBAPIError as error:
                 if error.connection_invalidated:
@@ -121,7 +156,7 @@ class View:
             for metadata, tables in self._tables():
                 metadata.drop_all(connection, tables)
                 metadata.create_all(connection, tables)
-            connection.execute(mine.values(position=str(begin)))
+            connection.execute(mine.values(position=_checkpoint(begin)))
         self.rebuilt = True
         return begin
 
@@ -147,7 +182,7 @@ class View:
         for table in self._projection.tables:
             exists = inspect(connection).has_table(table.name, table.schema)
             if exists and connection.execute(select(table).limit(1)).first() is not None:
-                # Also without a rollback (autocommit), the next run must not take the table for this view's.
+                # Also where tables have no rollback, the next run must not take the table for this view's.
                 connection.execute(PROJECTIONS.delete().where(self._row))
                 raise StoreError(f"the view {name} needs a table of its own: {table.name} is there, and holds rows")
 
@@ -164,9 +199,9 @@ class View:
         with self._transaction() as connection:
             # First, so that the database lets nobody else do the same meanwhile.
             mine = PROJECTIONS.update().where(
-                self._row, PROJECTIONS.c.topic == self._topic, PROJECTIONS.c.position == str(position)
+                self._row, PROJECTIONS.c.topic == self._topic, PROJECTIONS.c.position == _checkpoint(position)
             )
-            if connection.execute(mine.values(position=str(behind))).rowcount != 1:
+            if connection.execute(mine.values(position=_checkpoint(behind))).rowcount != 1:
                 raise MovedOn(f"another process runs the view {self._projection.name}")
             self._projection.apply(connection, events)
 

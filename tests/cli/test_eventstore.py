@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import sqlite3
 from collections.abc import Iterator
@@ -11,7 +12,10 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
+from moldau.client.wire_admin import delete_records
+from moldau.eventstore.native import TopicLog
 from tests.support.inprocess import InProcess
+from tests.support.stores import connection_to
 
 SHOP = """
 import msgspec
@@ -67,6 +71,9 @@ def test_events_are_written_and_read(broker: str, capsys: pytest.CaptureFixture[
     ]
     shown, _ = said(capsys, 0, "read", "accounts", "acc-1", "--after", "1", "-b", broker)
     assert [line.split()[:2] for line in shown.splitlines()] == [["STREAM", "VERSION"], ["acc-1", "2"]]
+    for limit, more in (2, True), (3, False):
+        shown, told = said(capsys, 0, "read", "accounts", "--limit", str(limit), "--output", "ndjson", "-b", broker)
+        assert (len(shown.splitlines()), "raise --limit" in told) == (limit, more)
 
 
 def test_a_view_is_kept(
@@ -86,6 +93,9 @@ def test_a_view_is_kept(
     assert told.startswith("error: projection sums, at version 1 of stream 'ben': ValueError: less than nothing\n")
     database = sqlite3.connect("view.db")
     assert database.execute("SELECT * FROM sums").fetchall() == [("ann", 14)]
+    delete_records(connection_to(int(broker.rpartition(":")[2])), {("payments", 0): 3})
+    assert "offsets 2 to 2 were deleted" in said(capsys, 1, *view, "--once", "-b", broker)[1]
+    said(capsys, 0, *view, "--once", "--skip-deleted", "-b", broker)
     database.close()
 
 
@@ -105,3 +115,36 @@ def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFix
 
 def test_reading_makes_no_topic(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "There is no topic nothing" in said(capsys, Exit.NOT_FOUND, "read", "nothing", "-b", broker)[1]
+
+
+@pytest.mark.parametrize(
+    ("value", "words"),
+    [
+        ("NaN", "malformed"),
+        ("-Infinity", "malformed"),
+        ("1e999", "out of range"),
+        ('"\\ud800 alone"', "surrogate"),
+        ('1, "type": "other"', "'type' is repeated"),
+        pytest.param("[" * 30_000 + "]" * 30_000, "nested too deeply", id="deep"),
+    ],
+)
+def test_an_unreadable_event_is_rejected(
+    broker: str, value: str, words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    event = f'{{"type": "paid", "amount": {value}}}'
+    assert words in said(capsys, Exit.USAGE, "append", "t", "s", event, "--expected", "0", "-b", broker)[1]
+
+
+def test_a_long_number_keeps_its_digits(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+    event = '{"type": "paid", "amount": 1234567890.12345678901234567890}'
+    said(capsys, 0, "create", "exact", "-b", broker)
+    said(capsys, 0, "append", "exact", "s", event, "--expected", "0", "-b", broker)
+
+    async def stored() -> list[bytes]:
+        log = TopicLog(connection_to(int(broker.rpartition(":")[2])), "exact")
+        await log.open()
+        page = await log.fetch(0, 0)
+        await log.close()
+        return [each.data for each in page.events]
+
+    assert asyncio.run(stored()) == [event.encode()]

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 import msgspec
 import pytest
 
 from moldau.eventstore.codec import Codec
-from moldau.eventstore.errors import UnknownEvent
+from moldau.eventstore.errors import InvalidEvent, UnknownEvent
 from moldau.eventstore.log import Payload, Stored
 from tests.support.accounts import EVENTS, Deposited, Opened
 
@@ -65,3 +66,25 @@ def test_what_does_not_decode_is_named_with_its_place() -> None:
     with pytest.raises(UnknownEvent, match=where):
         codec.decode(stored("old", b"no json"))
     assert codec.decode_all([b'{"type":"new"}']) is None
+
+
+def test_text_and_nesting_that_a_reader_could_fail_on_are_rejected() -> None:
+    class Noted(msgspec.Struct, tag="noted"):
+        value: Any
+
+    codec = Codec([Noted], {})
+    with pytest.raises(InvalidEvent, match="surrogates"):
+        codec.encode(Noted("\ud800"))
+    nested: list[Any] = []
+    for depth in range(sys.getrecursionlimit()):
+        nested = [nested]
+        try:
+            payload = codec.encode(Noted(nested))
+        except InvalidEvent:
+            assert depth > 500
+            break
+
+    def decode_below(frames: int) -> Any:
+        return decode_below(frames - 1) if frames else codec.decode(stored(*payload))
+
+    assert isinstance(decode_below(100), Noted)

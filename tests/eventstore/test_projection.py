@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -13,12 +13,30 @@ import pytest
 from sqlalchemy import Connection, create_engine, event, select
 
 from moldau.client.errors import Unreachable
-from moldau.eventstore import MemoryLog, Position, Progress, Projection, Recorded, Store, projection
+from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store, projection
 from moldau.eventstore.errors import UnknownEvent
-from moldau.eventstore.log import Payload
+from moldau.eventstore.log import Page, Payload
 from moldau.eventstore.views import DatabaseAway, View
 from tests.support.account_views import BALANCES, balances
 from tests.support.accounts import EVENTS, Deposited, Opened
+from tests.support.postgresql import PostgreSQL
+
+
+@pytest.fixture(scope="module")
+def postgresql() -> Iterator[PostgreSQL]:
+    server = PostgreSQL()
+    yield server
+    server.stop()
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.slow)])
+def empty_database(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], str]:
+    """Returns the address of an empty database at each call."""
+    if request.param == "sqlite":
+        numbers = count()
+        return lambda: f"sqlite:///{tmp_path}/{next(numbers)}.db"
+    server = request.getfixturevalue("postgresql")
+    return lambda: server.emptied().replace("postgresql:", "postgresql+psycopg:")
 
 
 def rows(url: str) -> dict[str, int]:
@@ -213,11 +231,13 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
     url = f"sqlite:///{tmp_path}/view.db"
 
     async def case(store: Store) -> None:
-        await store._log.append("a", [Payload("new", b'{"type":"new"}'), Payload("", b'{"type":"new"}')], 6, "")
+        values = [b'{"type":"new"}', b'{"name":"\xe4","type":"new"}']
+        await store._log.append("a", [Payload(type, value) for type in ("new", "") for value in values], 6, "")
+        await store._log.append("b", [Payload("new", b'{"deep":' + b"[" * 100_000)], 6, "")
         await store.append("a", [Deposited(1)])
         await BALANCES.run(store, url, once=True)
         assert rows(url)["a"] == 6
-        await store._log.append("a", [Payload("deposited", b'{"type":"deposited"}')], 9, "")
+        await store._log.append("a", [Payload("deposited", b'{"type":"deposited"}')], 11, "")
         with pytest.raises(UnknownEvent):
             await BALANCES.run(store, url, once=True)
 
@@ -225,19 +245,19 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("rebuild", [False, True])
-def test_a_second_process_may_run_before_any_statement(tmp_path: Path, rebuild: bool) -> None:
+def test_a_second_process_may_run_before_any_statement(empty_database: Callable[[], str], rebuild: bool) -> None:
     async def case(store: Store) -> None:
         events = [each async for each in store.read_all()]
 
         def overtake(url: str) -> None:
-            other = View(BALANCES, f"{url}?timeout=0")
+            other = View(BALANCES, url + ("?timeout=0" if url.startswith("sqlite") else "?options=-clock_timeout=10"))
             with suppress(DatabaseAway):  # the first one holds the lock
                 at = other.open(store.identity, 1, rebuild=rebuild)
                 other.advance(at, events[-1].position, events[at.offsets[0] :])
             other.close()
 
         for moment in count():
-            url, statements = f"sqlite:///{tmp_path}/{moment}.db", count()
+            url, statements = empty_database(), count()
             engine = create_engine(url)
 
             def before(*_: Any, url: str = url, statements: Any = statements, moment: int = moment) -> None:
@@ -250,5 +270,88 @@ def test_a_second_process_may_run_before_any_statement(tmp_path: Path, rebuild: 
             assert rows(url) == {"a": 5, "b": 5, "c": 5}
             if next(statements) <= moment:
                 return
+
+    run(case)
+
+
+def test_a_failed_handler_loses_no_event_on_an_autocommit_engine(empty_database: Callable[[], str]) -> None:
+    url = empty_database()
+    engine = create_engine(url, isolation_level="AUTOCOMMIT")
+    faulty = Projection("balances", BALANCES.tables)
+    faulty.on(Opened)(BALANCES._handlers[Opened])
+
+    @faulty.on(Deposited)
+    def fails(database: Connection, recorded: Recorded) -> None:
+        raise ValueError("a bug")
+
+    async def case(store: Store) -> None:
+        with pytest.raises(ValueError, match="a bug"):
+            await faulty.run(store, engine, once=True)
+        await BALANCES.run(store, engine, once=True)
+
+    run(case)
+    engine.dispose()
+    assert rows(url) == {"a": 5, "b": 5, "c": 5}
+
+
+def delete_before(store: Store, start: int, on_fetch: Callable[[], None] = lambda: None) -> None:
+    """Have the store's log behave as after DeleteRecords."""
+    fetch = store._log.fetch
+
+    async def truncated(partition: int, offset: int, wait_s: float = 0) -> Page:
+        on_fetch()
+        return (await fetch(partition, max(offset, start), wait_s))._replace(start_offset=start)
+
+    store._log.fetch = truncated  # type: ignore[method-assign]
+
+
+def test_a_view_stops_before_deleted_events(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    url = f"sqlite:///{tmp_path}/view.db"
+
+    async def case(store: Store) -> None:
+        await BALANCES.run(store, url, once=True)
+        await store.append("a", [Deposited(10), Deposited(20), Deposited(100)])
+        delete_before(store, 20)
+        with pytest.raises(EventsDeleted, match="would miss events: accounts-0: offsets 18 to 19 were deleted"):
+            await BALANCES.run(store, url, once=True)
+        assert rows(url)["a"] == 5
+        await BALANCES.run(store, url, once=True, skip_deleted=True)
+        assert rows(url)["a"] == 105
+        assert caplog.text.count("offsets 18 to 19 were deleted") == 1
+
+    run(case)
+
+
+def test_new_readers_of_a_truncated_topic_warn(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    url = f"sqlite:///{tmp_path}/view.db"
+
+    async def case(store: Store) -> None:
+        delete_before(store, 6)
+        await BALANCES.run(store, url, once=True)
+        assert rows(url) == {"b": 5, "c": 5}
+        assert len([each async for each in store.read_all()]) == 12
+        assert caplog.text.count("accounts-0: offsets 0 to 5 were deleted") == 2
+
+    run(case)
+
+
+def test_deleted_events_that_another_process_applied_do_not_stop_a_view(tmp_path: Path) -> None:
+    url = f"sqlite:///{tmp_path}/view.db"
+
+    async def case(store: Store) -> None:
+        await BALANCES.run(store, url, once=True)
+        await store.append("a", [Deposited(10), Deposited(100)])
+        events = [each async for each in store.read_all()]
+
+        def overtake() -> None:
+            other = View(BALANCES, url)
+            at = other.open(store.identity, 1, rebuild=False)
+            if at.offsets == (18,):
+                other.advance(at, events[18].position, events[18:19])
+            other.close()
+
+        delete_before(store, 19, overtake)
+        await BALANCES.run(store, url, once=True)
+        assert rows(url)["a"] == 115
 
     run(case)

@@ -6,7 +6,7 @@ import asyncio
 import sqlite3
 import uuid
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing
+from contextlib import aclosing, closing
 from pathlib import Path
 from typing import Any
 
@@ -392,3 +392,39 @@ def test_an_index_and_a_view_of_e7dcdba1_are_continued(tmp_path: Path) -> None:
     asyncio.run(case())
     with closing(sqlite3.connect(tmp_path / "view")) as database:
         assert database.execute("SELECT * FROM balances").fetchall() == [("a", 6)]
+
+
+def test_a_stored_position_is_rejected_on_another_topic() -> None:
+    async def case() -> None:
+        async with store_on(MemoryLog()) as one, store_on(MemoryLog()) as two:
+            await two.append("a", [Opened("Ben"), Deposited(1), Deposited(2)])
+            positions = [
+                (await one.append("a", [Opened("Ann")])).position,
+                (await one.handle(ACCOUNTS, "a", Deposit(1))).position,
+                await one.end(),
+                *[each.position async for each in one.read("a")],
+                *[each.position async for each in one.read_all(after=Position.parse("1"))],  # stored without an id
+            ]
+            async with aclosing(one.batches()) as batches:
+                positions.append((await anext(batches)).position)
+            for position in positions:
+                after = Position.parse(str(position))
+                assert len([each async for each in one.read_all(after=after)]) == 2 - after.offsets[0]
+                for reader in two.read_all, two.subscribe, two.batches:
+                    with pytest.raises(StoreError, match="is from another topic"):
+                        await anext(reader(after=after))
+
+    asyncio.run(case())
+
+
+@pytest.mark.parametrize("data", [b"", b'{"type":"deposited","amount":1},{"type":"deposited","amount":1}'])
+def test_a_value_that_is_not_one_event_is_not_folded(data: bytes) -> None:
+    async def case() -> None:
+        async with store_on(log := MemoryLog()) as store:
+            await store.append("a", [Opened("Ann")])
+            await store.load(ACCOUNTS, "a")
+            await log.append("a", [Payload("deposited", data)], 1, "")
+            with pytest.raises(UnknownEvent, match="version 2"):
+                await store.load(ACCOUNTS, "a")
+
+    asyncio.run(case())
