@@ -137,7 +137,7 @@ class OsFiles:
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
-        self.reserve_descriptors(descriptors.AUTOMATIC)
+        self._append_below = descriptors.segments_below(descriptors.soft_limit())
 
     def reserve_descriptors(self, reserve: int) -> None:
         """Set how many descriptors segments leave to connections."""

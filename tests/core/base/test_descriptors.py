@@ -62,7 +62,7 @@ def test_the_reserve_can_be_set(reserve: int, reserved: int) -> None:
 def test_the_brokers_setting_reaches_its_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     reserves: list[int] = []
 
-    def segments_below(limit: int, reserve: int) -> int:
+    def segments_below(limit: int, reserve: int = descriptors.AUTOMATIC) -> int:
         reserves.append(reserve)
         return limit
 
