@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from moldau.connect.files.severity import severity_of
+from moldau.connect.files.severity import stated_severity
 
 COMMON = frozenset(("timestamp", "severity", "message", "file"))
 
@@ -29,7 +29,7 @@ def value_of(parsed: Parsed, file: str, read_ms: int) -> dict[str, Any]:
         fields = {f"{name}_" if name in COMMON else name: value for name, value in fields.items()}
     return {
         "timestamp": read_ms if timestamp is None else timestamp,
-        "severity": severity or severity_of(message.encode(errors="replace")),
+        "severity": severity or stated_severity(message.encode(errors="replace")),
         "message": message,
         "file": file,
         **fields,

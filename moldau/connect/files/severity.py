@@ -1,8 +1,9 @@
 """How bad a line of a log says that it is. Pure, for any common format.
 
 A severity comes from, in this order: a syslog priority (<11>), a level word before the message ("ERROR", "[error]",
-"error:"), a field named level, the status of an access log, prose ("failed"). A few microseconds a line, so: literal
-prefixes, anchors and dictionaries.
+"error:"), a field named level, the status of an access log. Records get only that (`stated_severity`). The quickstart's
+summary is an estimate, so it also takes doubtful levels and prose such as "failed" (`severity_of`).
+A few microseconds a line, so: literal prefixes, anchors and dictionaries.
 """
 
 from __future__ import annotations
@@ -20,6 +21,12 @@ _BY_PRIORITY = (CRITICAL, CRITICAL, CRITICAL, ERROR, WARNING, INFO, INFO, DEBUG)
 _STATUS = re.compile(rb'" ([1-5])\d\d (?:\d+|-)')
 _BY_STATUS = {b"5": ERROR, b"4": WARNING}
 _FIELD = re.compile(rb"(?<![a-z_-])(?:log[_.-]?)?level(?:name)?(?:\"\s?:\s?|=)\"?(\w+)", re.IGNORECASE)
+# Only a field of the line itself: not one that is quoted, nested or mentioned in a sentence.
+_OWN_FIELD = re.compile(
+    rb'(?:[^\s="{]++\s++)*?(?:\{[^{]*?"(?:log[_.-]?)?level(?:name)?"\s?:\s?"'
+    rb'|(?<![a-z]\s)(?:[\w.@/-]++=(?:"(?:[^"\\]|\\.)*+"|[^\s"]*+)\s++)*?(?:log[_.-]?)?level(?:name)?="?)(\w+)'
+)
+_OWN_STATUS = re.compile(rb'\] "[A-Z]+ [^"]*" ([1-5])\d\d (?:\d+|-)')
 _COLOUR = re.compile(r"\x1b\[[0-9;:]*[mK]")
 _COLOUR_BYTES = re.compile(_COLOUR.pattern.encode())
 _GLOG = {b"I": INFO, b"W": WARNING, b"E": ERROR, b"F": CRITICAL}
@@ -54,13 +61,24 @@ _BRACKETS = b"[](){}<>:*"
 _UNMISTAKABLE = frozenset(b"critical fatal error warn warning info notice debug".split())
 _CALENDAR = frozenset(b"Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec Mon Tue Wed Thu Fri Sat Sun".split())
 _NOUNS = frozenset(b"error errors failure exception fatal warning warnings".split())
+_NEVER_PROSE = frozenset((b"info", b"warn"))
+_CONNECTIVES = frozenset(b"and as at by for from in is level of on or to was were with".split())
 _NONE = frozenset(b"0 no not zero without".split())
 _ANY = frozenset(spelled for word in (*_LEVELS, *_PROSE) for spelled in (word, word.capitalize(), word.upper()))
 _SEPARATED = bytes.maketrans(_AROUND, b" " * len(_AROUND))
 
 
+def stated_severity(line: bytes) -> str:
+    """One of SEVERITIES; `plain` unless the line has a level of its own."""
+    return _severity(line, guess=False)
+
+
 def severity_of(line: bytes) -> str:
-    """One of SEVERITIES; `plain` when the line does not say."""
+    """One of SEVERITIES; a line without a level is judged by its words."""
+    return _severity(line, guess=True)
+
+
+def _severity(line: bytes, *, guess: bool) -> str:
     if line[:1] == b"<" and (priority := _PRIORITY.match(line)) is not None:
         return _BY_PRIORITY[int(priority[1]) & 7]
     if b"\x1b" in line:
@@ -70,15 +88,15 @@ def severity_of(line: bytes) -> str:
         return _GLOG[head[:1]]
     # Most lines hold none of the words, and this finds out at a fifth of the cost.
     tokens = [] if _ANY.isdisjoint(head.translate(_SEPARATED).split()) else head.split()
-    if tokens and (level := _leading_level(tokens)) is not None:
+    if tokens and (level := _leading_level(tokens, head, guess=guess)) is not None:
         return level
     if b"evel" in head or b"EVEL" in head:
-        field = _FIELD.search(head)
+        field = _FIELD.search(head) if guess else _OWN_FIELD.match(head)
         if field is not None and (level := _LEVELS.get(field[1].lower())) is not None:
             return level
-    if (status := _STATUS.search(line)) is not None:
+    if (status := (_STATUS if guess else _OWN_STATUS).search(line)) is not None:
         return _BY_STATUS.get(status[1], INFO)
-    return _by_prose(tokens)
+    return _by_prose(tokens) if guess else PLAIN
 
 
 def without_colours(line: str) -> str:
@@ -86,10 +104,10 @@ def without_colours(line: str) -> str:
     return _COLOUR.sub("", line)
 
 
-def _leading_level(tokens: list[bytes]) -> str | None:
+def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | None:
     """A level among the fields before the message, which is taken to begin with two ordinary words in a row."""
     words = in_a_row = 0
-    for token in tokens:
+    for number, token in enumerate(tokens):
         if token in (b"-", b"|") and in_a_row <= 2:  # between fields: my app - INFO - text
             in_a_row = 0
         if b'"' in token or b"=" in token or in_a_row == 2:
@@ -102,10 +120,22 @@ def _leading_level(tokens: list[bytes]) -> str | None:
                 word = first if first.lower() in _LEVELS else last
             lowered = word.lower()
             if lowered in _LEVELS and (is_marked or (not words and lowered in _UNMISTAKABLE)):
-                return _LEVELS[lowered]
-        is_word = token.isalpha() and not token.isupper() and token not in _CALENDAR
+                is_doubtful = not guess and _is_in_sentence(tokens, number, head, after_word=in_a_row > 0)
+                return None if is_doubtful else _LEVELS[lowered]
+        text = token.rstrip(b":,") if in_a_row and not guess else token  # "user wrote: ERROR"
+        is_word = text.isalpha() and not text.isupper() and text not in _CALENDAR
         words, in_a_row = words + is_word, in_a_row + 1 if is_word else 0
     return None
+
+
+def _is_in_sentence(tokens: list[bytes], number: int, head: bytes, *, after_word: bool) -> bool:
+    """Whether a level's name reads as part of the message: "Error handling is on", "got ERROR from the peer"."""
+    token, following = tokens[number], b"".join(tokens[number + 1 : number + 2])
+    if not token.isalpha():
+        return False
+    if token.isupper():
+        return after_word and following in _CONNECTIVES
+    return token.lower() not in _NEVER_PROSE and following.islower() and b"%s %s" % (token, following) in head
 
 
 def _by_prose(tokens: list[bytes]) -> str:

@@ -36,9 +36,9 @@ _CLOCK = (
 )
 _REGION = r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific|Etc)(?:/[A-Z][\w+-]{1,30}){1,2}"
 _OFFSET = r"[+-](?:0\d|1[0-4]):?(?:00|15|30|45)"
-# After a space, "-15" is more likely the start of the message, unless nothing or PostgreSQL's "[pid]" follows.
+# After a space, "-15" is more likely the start of the message, unless nothing or PostgreSQL's "[pid]" or level follows.
 _ZONE = (
-    rf"(?:\s?(?P<zone>(?<!\s)[+-]\d\d(?::?\d\d)?|{_OFFSET}|[+-]\d\d(?=$|\]| \[)"
+    rf"(?:\s?(?P<zone>(?<!\s)[+-]\d\d(?::?\d\d)?|{_OFFSET}|[+-]\d\d(?=$|\]| \[| (?:LOG|INFO|WARN|ERROR|FATAL|DEBUG))"
     rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{_REGION}|{'|'.join(NAMED_ZONES)})(?!\w))?"
 )
 

@@ -141,7 +141,7 @@ def test_error_logs() -> None:
         ),
         (
             "2026-11-24T14:49:01.000001+00:00 mail cron[9]: (root) failed",
-            {"severity": "error", "message": "(root) failed", "app": "cron", "pid": "9"},
+            {"severity": "plain", "message": "(root) failed", "app": "cron", "pid": "9"},
         ),
         (
             r'<165>1 2026-11-24T14:49:01.000003Z mail app - ID47 [a@1 x="1" y="\"q\" ]"][b z=""] text',
@@ -206,6 +206,10 @@ def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
         ("2026-11-24 15:49:01 Europe/Berlin up", {"timestamp": AT, "message": "up"}),
         ("2026-11-24 14:49:01 - my app - INFO - a retry failed", {"severity": "info"}),
         ("2026-11-24 14:49:01 opened the error page", {"severity": "plain"}),
+        ("2026-11-24 19:49:01 +05 LOG:  up", {"timestamp": AT, "message": "LOG:  up"}),
+        ("2026-11-24 14:49:01 the backup failed", {"severity": "plain"}),
+        ('msg="now at level=error" a=1', {"severity": "plain"}),
+        ('{"alarm":{"level":"critical"}}', {"severity": "plain"}),
         ("Nov 24 14:49:01 sshd[7]: up", {"host": None, "app": "sshd", "pid": "7"}),
         (ACCESS.replace(" ", ", 192.0.2.2 ", 1), {"client": "192.0.2.1", "proxies": "192.0.2.2", "user": "ann"}),
         (f"2026-11-24T14:49:01Z stdout F {ACCESS}", {"timestamp": AT, "client": None}),
