@@ -6,11 +6,11 @@ from moldau.connect.files.parsed import Parsed, value_of
 
 
 def test_the_common_fields_come_first_and_keep_their_names() -> None:
-    value = value_of(Parsed(5, None, "it failed", {"file": "app.py", "n": 1}), "/log", 9)
+    value = value_of(Parsed(5, None, "ERROR: it failed", {"file": "app.py", "n": 1}), "/log", 9)
     assert list(value.items()) == [
         ("timestamp", 5),
         ("severity", "error"),
-        ("message", "it failed"),
+        ("message", "ERROR: it failed"),
         ("file", "/log"),
         ("file_", "app.py"),
         ("n", 1),
