@@ -46,8 +46,8 @@ class Events:
         """The events that are complete, with what was held back before them."""
         found, known = [], 0  # bytes of the event that was held back: its lines were looked at
         if held := self._held.pop(block.generation, None):
-            if held[0].start + len(held[0].data) == block.start:
-                known = last_line_end(held[0].data, "\n".encode(block.encoding))
+            if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
+                known = last_line_end(held[0].data, block.feed)
                 block = held[0]._replace(data=held[0].data + block.data)
             else:  # its last line had no end, which was passed over since
                 found.append(held[0])

@@ -430,10 +430,26 @@ class Follower:
         if end == 0 and not tracker.exhausted:
             data = self._unread(tracker, handle, LONGEST)
             end = last_line_end(data, feed)
-            if not end and len(data) == LONGEST:
-                end = whole_characters(data, tracker.encoding)
-            tracker.exhausted = not end
-        return self._block_of(tracker, handle, data[:end]) if end else None
+            tracker.exhausted = not end and len(data) < LONGEST
+        if end:
+            return self._block_of(tracker, handle, data[:end])
+        if end := self._end_of_cr_lines(tracker, handle, data):
+            return self._block_of(tracker, handle, data[:end], "\r")
+        if len(data) == LONGEST:
+            return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
+        return None
+
+    def _end_of_cr_lines(self, tracker: Tracker, handle: int, data: bytes) -> int:
+        """The end of the last line in `data`, which has no line feed, if the file ends its lines with CR; else 0."""
+        feed = "\r".encode(tracker.encoding)
+        end = last_line_end(data, feed)
+        if not end or self._encoding is None:  # a position header cannot tell CR from LF
+            return 0
+        head = self._files.pread(handle, LOOKED_AT, 0) if tracker.offset else data
+        if last_line_end(head, "\n".encode(tracker.encoding)):
+            return 0
+        # A CR at the very end may be the first half of CR LF.
+        return end if any(last_line_end(each, feed, len(each) - len(feed)) for each in (head, data)) else 0
 
     def _starts_as_text(self, tracker: Tracker, handle: int) -> bool:
         """Find the encoding, and skip the NULs that a writer without O_APPEND leaves after a truncation."""
@@ -508,11 +524,11 @@ class Follower:
         # Its writer may have stopped within a character.
         return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
 
-    def _block_of(self, tracker: Tracker, handle: int, data: bytes) -> Block:
+    def _block_of(self, tracker: Tracker, handle: int, data: bytes, newline: str = "\n") -> Block:
         if tracker.generation is None:
             head = self._files.pread(handle, min(HEAD, tracker.offset + len(data)), 0) if tracker.offset else data
             tracker.generation = self._generations.new_name(tracker.id, head[:HEAD])
-        block = Block(tracker.key, tracker.generation, data, tracker.offset, tracker.encoding)
+        block = Block(tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline)
         tracker.position = block.position(self._now_ms)
         tracker.line_ended = data.endswith("\n".encode(tracker.encoding))
         tracker.offset, tracker.active_ms = tracker.position.end, self._now_ms

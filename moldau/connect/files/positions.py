@@ -47,6 +47,12 @@ class Block(NamedTuple):
     data: bytes
     start: int
     encoding: str = "utf-8"
+    newline: str = "\n"  # or CR, in a file without line feeds
+
+    @property
+    def feed(self) -> bytes:
+        """The bytes that end a line."""
+        return self.newline.encode(self.encoding)
 
     def lines(self) -> list[Line]:
         """The lines, each with its place."""
@@ -69,15 +75,15 @@ class Block(NamedTuple):
         text = self.data.decode(self.encoding, "backslashreplace")
         if self.start == 0:
             text = text.removeprefix("\ufeff")
-        lines = text.split("\n")
+        lines = text.split(self.newline)
         if not lines[-1]:
             lines.pop()
         return [line.removesuffix("\r") for line in lines] if "\r" in text else lines
 
     @property
     def is_utf8(self) -> bool:
-        """Whether the lines are text in UTF-8."""
-        if self.encoding != "utf-8":
+        """Whether the lines are text in UTF-8 that end with line feeds."""
+        if self.encoding != "utf-8" or self.newline != "\n":
             return False
         try:
             return self.data.isascii() or bool(self.data.decode())
@@ -103,12 +109,12 @@ class Block(NamedTuple):
 
     def cut(self, lines: int) -> tuple[Block, Block]:
         """The first so many lines, and the rest."""
-        size = _end_of_lines(self.data, "\n".encode(self.encoding), lines)
+        size = _end_of_lines(self.data, self.feed, lines)
         return self._replace(data=self.data[:size]), self._replace(data=self.data[size:], start=self.start + size)
 
     def position(self, seen_ms: int) -> Position:
         """That of its last line."""
-        feed = "\n".encode(self.encoding)
+        feed = self.feed
         first = last_line_end(self.data, feed, len(self.data) - len(feed))
         check = zlib.crc32(self.data[first : first + CHECKED])
         return Position(self.key, self.start + first, self.start + len(self.data), check, seen_ms)

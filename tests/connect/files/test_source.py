@@ -312,3 +312,27 @@ def test_the_page_lists_every_setting_and_its_default() -> None:
         row = next((line for line in page.splitlines() if line.startswith(f"| `{setting.name}` |")), "")
         shown = row.split("|")[2].strip() if row else None
         assert shown == ("local time" if setting.name == "timezone" else default), setting.name
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("count", [3, 70_000])
+def test_lines_may_end_with_cr_alone(tmp_path: Path, encoding: str, count: int) -> None:
+    log, topics = tmp_path / "app.log", MemoryTopics()
+    lines = ["", *(f"line {number}" for number in range(count))]
+    for written, new in ((lines, lines), ([*lines, "more"], ["more"]), ([*lines, "more", "", "end"], ["", "end"])):
+        log.write_bytes("".join(f"{line}\r" for line in written).encode(encoding))
+        assert read(topics, file=str(log)) == new
+
+
+def test_events_may_have_lines_that_end_with_cr(tmp_path: Path) -> None:
+    (tmp_path / "a").write_bytes(b"E1\r at x\rE2\r")
+    found = read(MemoryTopics(), file=str(tmp_path), multiline_start="^E", multiline_wait_ms="0")
+    assert found == ["E1\n at x", "E2"]
+
+
+def test_a_cr_is_text_in_a_file_with_line_feeds(tmp_path: Path) -> None:
+    log, topics = tmp_path / "app.log", MemoryTopics()
+    log.write_bytes(b"start\n10%\r50%\r")
+    assert read(topics, file=str(log)) == ["start"]
+    log.write_bytes(b"start\n10%\r50%\rdone\n")
+    assert read(topics, file=str(log)) == ["10%\r50%\rdone"]
