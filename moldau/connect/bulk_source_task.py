@@ -14,6 +14,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import cast
 
+import confluent_kafka
+
 from moldau.client.bulk_producer import BulkProducer, serves
 from moldau.client.config import Connection
 from moldau.connect.config import ConnectorConfig, WorkerSettings
@@ -22,6 +24,7 @@ from moldau.connect.converters import ConversionFailed
 from moldau.connect.records import SameKeyRecords, SourceRecord, Texts
 from moldau.connect.source_task import TRANSACTION_TIMEOUT_MS, SourceTask, transactional_id
 from moldau.connect.tasks import Task
+from moldau.connect.topic_limit import TopicLimit
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.worker.tracing import Tracer
 
@@ -39,9 +42,20 @@ def run_source(
     config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: Task, tracer: Tracer | None
 ) -> None:
     """Until a stop is asked for, or the source is at its end. Raises whatever goes wrong."""
-    if not in_bulk(config, worker, connection, tracer):
-        SourceTask(config, worker, connection, task, tracer).run()
-        return
+    limit = TopicLimit(config, connection)
+    while True:
+        try:
+            if limit.batch_bytes is None and in_bulk(config, worker, connection, tracer):
+                _run_in_bulk(config, worker, connection, task)
+            else:
+                SourceTask(config, worker, connection, task, tracer, batch_bytes=limit.batch_bytes).run()
+            return
+        except confluent_kafka.KafkaException as error:
+            if error.args[0].code() != ErrorCode.MESSAGE_TOO_LARGE or not limit.lower():
+                raise
+
+
+def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: Task) -> None:
     pause_s, ended = _FIRST_S, False
     while not ended:
         bulk, stored = BulkSourceTask(config, worker, connection, task), task.records
@@ -54,7 +68,7 @@ def run_source(
             went_well = task.records > stored and time.monotonic() - bulk.began_s > pause_s
             pause_s = _FIRST_S if went_well else min(2 * pause_s, _LONGEST_S)
             logger.info("%s stores its records one by one for %.0f s: %s", config.name, pause_s, error)
-            ended = SourceTask(config, worker, connection, task, tracer, pause_s).run()
+            ended = SourceTask(config, worker, connection, task, None, pause_s).run()
 
 
 def in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, tracer: Tracer | None) -> bool:

@@ -62,6 +62,12 @@ class SourceConnector(Connector, ABC):
     """Reads somewhere, for topics."""
 
     gives_same_keys = False  # whether all its batches are `SameKeyRecords`, which a worker stores in fewer steps
+    record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
+
+    @property
+    def split_topic(self) -> str | None:
+        """The topic of a source that keeps its records within `record_bytes`; None if it cannot."""
+        return None
 
     @abstractmethod
     def start(self, positions: Positions) -> None:

@@ -38,6 +38,8 @@ logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # so long a stop may wait for a quiet source
 _ANSWER_S = 60.0
+_HEADER_BYTES = 256  # of a batch and its record, with a trace header
+_ENVELOPE_BYTES = 128  # what JsonConverter puts around a key and a value
 TRANSACTION_TIMEOUT_MS = 60_000  # how long readers wait for a killed worker that nobody starts again
 _FENCED = frozenset({KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH})
 _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
@@ -59,6 +61,7 @@ class SourceTask:
         task: Task,
         tracer: Tracer | None = None,
         longest_s: float = math.inf,
+        batch_bytes: int | None = None,
     ) -> None:
         assert isinstance(config.common, SourceSettings)
         self._config = config
@@ -69,6 +72,8 @@ class SourceTask:
         self._task = task
         self._tracer = tracer
         self._longest_s = longest_s
+        # Data that cannot be compressed grows a little.
+        self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
         self.began_s = math.inf  # to work: a start may take long
         self._transactional = worker.exactly_once == "enabled"
         self._stored = StoredPositions(config.name)
@@ -87,6 +92,8 @@ class SourceTask:
         assert isinstance(source, SourceConnector)
         source.counts = self._task.counts
         source.once = self._task.once
+        if self._batch_bytes is not None:
+            source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
         self._task.connector = source
         try:
             self._open()
@@ -112,6 +119,8 @@ class SourceTask:
         make_topic(Cluster(self._connection), topic, self._worker.offsets_partitions, replicas)
         # The user's settings for this producer are stronger than those of the connection.
         settings = {**self._connection.settings, **self._config.client}
+        if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
+            settings["batch.size"] = min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes)
         servers = settings.get("bootstrap.servers", self._connection.bootstrap)
         self._connect(replace(self._connection, bootstrap=servers, settings=settings))
         self._stored.load(self._connection, topic)
@@ -327,6 +336,9 @@ class SourceTask:
     def _not_sent(self, topic: str, error: KafkaError, value: bytes | None) -> None:
         # Anything else is wrong with the producer and not with the record. A position is never passed over.
         if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
+            if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
+                self._producer.poll(0)
+                self._raise_refused()
             raise KafkaException(error)
         size = len(value or b"")
         self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}", value)

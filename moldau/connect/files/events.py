@@ -8,7 +8,7 @@ not stored meanwhile: after a restart it is read again.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 
 from moldau.connect.files.positions import Block, last_line_end
@@ -41,6 +41,11 @@ class Events:
     def waiting(self) -> bool:
         """Whether there are events that may go on."""
         return bool(self._held)
+
+    @property
+    def generations(self) -> Collection[str]:
+        """Those of which an event is held back."""
+        return self._held.keys()
 
     def whole(self, block: Block, now_ms: int) -> list[Block]:
         """The events that are complete, with what was held back before them."""

@@ -102,6 +102,8 @@ def _varied(text: str) -> str:
             return "[0-9a-fA-F]+"
         if re.fullmatch(_CALENDAR, word, re.IGNORECASE):
             return f"(?i:{_CALENDAR})"
+        if re.fullmatch("a[a-z]", word):  # counted as `split` does: aa, ab, ac
+            return "a[a-z]"
         return re.sub(r"\d+", r"\\d+", word)
 
     return "".join(varied(part) if number % 2 else re.escape(part) for number, part in enumerate(_WORD.split(text)))

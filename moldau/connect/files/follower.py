@@ -20,7 +20,8 @@ LONGEST; a newline that follows such a piece ends it and is not an empty line.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from moldau.connect.files.families import family_of, is_dated, oldest_first, without_numbers
 from moldau.connect.files.finding import Finder
@@ -70,6 +71,9 @@ _READ_PER_LOOK = 1 << 13
 _GONE_MS = 7 * 24 * 3_600_000
 _LOOK_FOR_GONE_MS = 3_600_000
 
+# After a longer time between two polls, files may have been written and moved without being seen.
+_WATCHED_MS = 10_000
+
 # How soon a search is repeated that met an incomplete compressed file.
 _INCOMPLETE_MS = 1_000
 
@@ -78,7 +82,8 @@ class Follower:
     """Follow `named` files, those that `patterns` match, and every text file in `folders`.
 
     `positions`: where others left off, by generation. With `once` it reads what is there at the first poll and no
-    further. Without an `encoding`, lines are bytes, and files in UTF-16 are left out.
+    further. Without an `encoding`, lines are bytes, and files in UTF-16 are left out. `closed`: generations whose
+    absence needs no warning. `ran_ms`: when an earlier follower is known to have run; later rotations are read.
     """
 
     def __init__(
@@ -93,6 +98,8 @@ class Follower:
         patterns: Sequence[str] = (),
         most_files: int = MOST_FILES,
         encoding: str | None = None,
+        closed: Iterable[str] = (),
+        ran_ms: int | None = None,
     ) -> None:
         self.left_out: dict[str, str] = {}  # what is not read, and why
         self._files = Unzipped(files)
@@ -121,6 +128,8 @@ class Follower:
         self._read_since_look = 0  # bytes
         for generation, position in sorted(positions.items(), key=lambda item: item[1].seen_ms):
             self._generations.remember(generation, position)
+        self._generations.closed.update(closed)
+        self._ran_ms = ran_ms
 
     def poll(self, now_ms: int) -> list[Chunk]:
         """The lines that are new, a piece of each file at once; nothing once all is handed out."""
@@ -146,6 +155,12 @@ class Follower:
     def found_little(self) -> bool:
         """Whether all was read, and the last look at the files took longer than reading what was new in them."""
         return not self._behind and self._read_since_look < _READ_PER_LOOK * len(self._open)
+
+    def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, Position, bool]]:
+        """Each generation that was closed or is back, its position, and whether it is closed. `busy` ones wait."""
+        names = sorted(name for name in self._generations.closed_changes if name not in busy)
+        self._generations.closed_changes.difference_update(names)
+        return [(name, self._positions[name], name in self._generations.closed) for name in names]
 
     def close(self) -> None:
         self._trackers.close()
@@ -226,6 +241,8 @@ class Follower:
         if self._polled_ms is None:  # positions also remain of files that are no longer configured
             keys = {*self._matched, *map(self._key, self._matched), *self._trackers.by_key}
             changed.update(key for key in self._generations.by_key if key in keys or self._finder.awaits(key))
+        if not self._was_watching and (self._polled_ms or self._ran_ms) is not None:
+            changed.update(map(self._key, new))  # a file that is new to us may have been rotated already
         listings = Listings(self._plain_files, self._without)
         for key in sorted(changed):
             self._search(key, listings, retry=key in retries)
@@ -244,6 +261,10 @@ class Follower:
             self._look_for_gone_ms = self._now_ms + _LOOK_FOR_GONE_MS
             self._forget_gone(listings)
 
+    @property
+    def _was_watching(self) -> bool:
+        return self._polled_ms is not None and self._now_ms - self._polled_ms <= _WATCHED_MS
+
     def _has_changed(self, tracker: Tracker, place: str | None) -> bool:
         """Update a tracker. Returns whether its file may have been rotated."""
         moved = tracker.matched if place is None else place != tracker.path
@@ -252,6 +273,8 @@ class Follower:
         if found is None or (moved and not is_open and tracker.position is None):  # the inode may have been reused
             if found is None and tracker.stat.size > tracker.offset and tracker.position is None:
                 self.left_out.setdefault(tracker.path, "it was moved or removed before it was read")
+            if found is None and self._was_complete(tracker) and tracker.generation is not None:
+                self._generations.set_closed(tracker.generation, closed=True)
             self._trackers.remove(tracker)
             return True
         tracker.path, tracker.matched = place or tracker.path, place is not None
@@ -263,6 +286,11 @@ class Follower:
             return True
         self._guarded(tracker, lambda _tracker, _handle: None)
         return moved or tracker.id not in self._open
+
+    def _was_complete(self, tracker: Tracker) -> bool:
+        """Whether a file that has vanished was idle and fully read a moment ago, and no other has taken its name."""
+        is_idle = self._now_ms - tracker.active_ms >= _STILL_MS and tracker.stat.size == tracker.offset
+        return is_idle and self._was_watching and not (tracker.matched and tracker.path in self._matched)
 
     def _stat_of_unmatched(self, tracker: Tracker) -> Stat | None:
         handle = self._trackers.handles.get(tracker.id)
@@ -288,17 +316,23 @@ class Follower:
     def _search(self, key: str, listings: Listings, *, retry: bool) -> None:
         self._search_ms.pop(key, None)
         is_known = key in self._generations.by_key
-        search = Search(self._sources, listings, key, 0 if is_known else self._polled_ms or self._now_ms, retry=retry)
+        since_ms = 0 if is_known else self._polled_ms or self._ran_ms or self._now_ms
+        search = Search(self._sources, listings, key, since_ms, retry=retry)
         search.run()
+        if not self._was_watching:
+            search.suspect_neighbours(self._polled_ms or 0)
         if search.incomplete:
             self._search_ms[key] = self._now_ms + _INCOMPLETE_MS
         for path in search.suspects:
             if path not in self._matched:
                 self.left_out[path] = f"it may be a rotation of {key}, but its name or compression is not recognized"
-        if search.missing in self._positions and search.missing is not None:
+        if search.missing in self._positions and search.missing not in self._generations.closed:
+            assert search.missing is not None
+            self._generations.set_closed(search.missing, closed=not search.incomplete)
             what = "rotated or truncated" if search.path_exists else "moved or removed"
             self.left_out[f"{key} after byte {self._positions[search.missing].end}"] = (
                 f"the file was {what} and its old content was not found; any further lines in it are lost"
+                + (", as are those of later rotations that were not found" if search.path_exists else "")
             )
 
     def _forget_gone(self, listings: Listings) -> None:
@@ -387,7 +421,8 @@ class Follower:
         position = None if generation is None else self._positions[generation]
         tracker = Tracker(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
         self._trackers.add(tracker, handle)
-        if position is not None:
+        if generation is not None and position is not None:
+            self._generations.set_closed(generation, closed=False)
             tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), position.end
             feed = "\n".encode(tracker.encoding)
             tracker.line_ended = self._files.pread(handle, len(feed), max(0, position.end - len(feed))) == feed
@@ -491,6 +526,8 @@ class Follower:
         """The last lines without a newline of idle files, which then release their descriptors."""
         blocks, size = [], 0
         for tracker in list(self._open.values()):
+            if not tracker.matched:
+                self._close_if_deleted(tracker)
             if not tracker.exhausted or (not self._once and self._now_ms - tracker.active_ms < _STILL_MS):
                 continue
             if tracker.stat.size > tracker.offset:
@@ -506,6 +543,14 @@ class Follower:
             elif not self._once:
                 self._trackers.remove(tracker)
         return blocks
+
+    def _close_if_deleted(self, tracker: Tracker) -> None:
+        files, handle = self._plain_files, self._trackers.handles.get(tracker.id)
+        if tracker.generation is None or handle is None or not isinstance(files, OsLogFiles):
+            return
+        with suppress(OSError):  # such as a stale NFS handle, which the next read reports
+            is_complete = tracker.stat.size == tracker.offset and files.is_deleted(handle)
+            self._generations.set_closed(tracker.generation, closed=is_complete)
 
     def _is_latest_rotation(self, tracker: Tracker) -> bool:
         if tracker.generation not in list(self._generations.by_key.get(tracker.key, ()))[-2:]:

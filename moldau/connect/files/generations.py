@@ -21,6 +21,8 @@ class Generations:
         self.positions: dict[str, Position] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
         self.forgotten: list[tuple[str, str]] = []  # (key, generation)
+        self.closed: set[str] = set()  # gone after they were read to their end, or after the loss was reported
+        self.closed_changes: set[str] = set()  # those whose stored position does not say that correctly yet
         self._by_inode: dict[str, dict[str, None]] = {}
         self._files = files
         self._most = most
@@ -52,6 +54,7 @@ class Generations:
 
     def remember(self, generation: str, position: Position) -> None:
         self.positions[generation] = position
+        self.closed.discard(generation)
         self._by_inode.setdefault(_inode_of(generation), {})[generation] = None
         names = self.by_key.setdefault(position.key, {})
         names.pop(generation, None)
@@ -59,7 +62,15 @@ class Generations:
         if len(names) > self._most:
             self.forget(next(iter(names)))
 
+    def set_closed(self, generation: str, *, closed: bool) -> None:
+        """Note that a generation's absence needs no warning, or that its file is back."""
+        if generation in self.positions and closed != (generation in self.closed):
+            self.closed ^= {generation}
+            self.closed_changes.add(generation)
+
     def forget(self, generation: str) -> None:
+        self.closed.discard(generation)
+        self.closed_changes.discard(generation)
         key = self.positions.pop(generation).key
         self.forgotten.append((key, generation))
         for index, name in ((self.by_key, key), (self._by_inode, _inode_of(generation))):

@@ -77,6 +77,10 @@ class OsLogFiles:
         """The path without symbolic links."""
         return os.path.realpath(path)
 
+    def is_deleted(self, handle: int) -> bool:
+        """Whether an open file has no name left."""
+        return os.fstat(handle).st_nlink == 0
+
     def data_start(self, handle: int) -> int:
         """Where the hole at the start of a sparse file ends; 0 if the file system cannot tell."""
         try:

@@ -24,6 +24,7 @@ from moldau.connect.files.trackers import Trackers, opened, same_start
 
 _SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
+_CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created
 _MOST_STRANGERS = 1000  # files with such names that are compared
 
 
@@ -94,6 +95,7 @@ class Search:
         self._located: dict[str, str | None] = {}  # by generation; None: only a descriptor is left of it
         self._seen: dict[str, Stat] = {}
         self._near: list[Listing] = []
+        self._history: set[str] = set()  # the files that were recognized as rotations
 
     @property
     def path_exists(self) -> bool:
@@ -108,6 +110,35 @@ class Search:
         if self._names and self._names[-1] not in self._located:
             self.missing = self._names[-1]
         self._track_unread()
+
+    def suspect_neighbours(self, watched_ms: int) -> None:
+        """After `run`: add the files that may be later rotations, if the last known one has a name of no usual form.
+
+        Nothing in a file that was never read proves where it came from, so these are reported and not read.
+        """
+        last = self._located.get(self._names[-1]) if self._names else None
+        if last is None or self._current is None or self._is_current(last):
+            return
+        if self._has_usual_name(last) and not families.uncompressed(last).endswith(".old"):
+            return
+        first_ns = max(self._since_ns + 1, watched_ms * 1_000_000, self._seen[last].modified_ns)
+        last_ns = self._current.modified_ns + _CLOSING_NS
+        stems = [name for name in self._originals if families.around_stem(os.path.basename(last), name)]
+        listing = self._listings.of(os.path.dirname(last))
+        others = {path: listing.files[path] for path in (listing.named_after(stems[0]) if stems else listing.files)}
+        # Dated folders: 2026-11-24/app.log
+        others |= {
+            path: found for path, found in self._seen.items() if os.path.basename(path) == os.path.basename(last)
+        }
+        self.suspects += [
+            path
+            for path, found in others.items()
+            if found.size
+            and first_ns <= found.modified_ns <= last_ns
+            and found.id not in self._sources.trackers.by_id
+            and found.id != self._current.id
+            and path not in self._history
+        ]
 
     def _is_last_missing(self) -> bool:
         return bool(self._names) and self._located.get(self._names[-1]) is None
@@ -210,6 +241,7 @@ class Search:
             self._claim(path, self._names)
         known = self._known_rotations()
         history = self._in_order(list(known | candidates))
+        self._history = set(history)
         last = self._located.get(self._names[-1]) if self._names else None
         was_rotated = self._retry or last is None or not self._is_current(last)
         after_known = False

@@ -6,6 +6,9 @@ Positions are those of generations, which `follower` explains, in a form that be
 
     {"filename": "/var/log/app.log", "generation": "803-1f4-1024-5f2e..."}
     {"position": 4096, "line": 4000, "check": 2839465, "seen": 1795000000000}
+
+`"closed": true` is added when the content is gone and needs no further warning. A connector that finds no line at its
+first start stores {"started": true} and {"seen": ...}, so that the next start reads the rotations made since then.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from moldau.connect.files.parsed import Parse, Parsed, value_of
 from moldau.connect.files.patterns import alternatives, is_pattern, rejoined
 from moldau.connect.files.positions import CHECKED, Block, Position
 from moldau.connect.files.times import Times
-from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch
+from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings, Setting
 from moldau.core.base.descriptors import soft_limit
 
@@ -61,6 +64,11 @@ class FileSource(SourceConnector):
     gives_same_keys = True
     _follower: Follower | None = None
 
+    @property
+    def split_topic(self) -> str:
+        """Lines that exceed the topic's limit are sent in pieces."""
+        return self.topic
+
     def check(self) -> None:
         """Expressions, time zone and encoding must be some."""
         problems = {}
@@ -91,12 +99,15 @@ class FileSource(SourceConnector):
 
     def start(self, positions: Positions) -> None:
         """Find the files again, and where their lines were left."""
-        known = {}
+        known, closed = {}, []
         for partition, at in positions:
             generation, key = partition.get("generation"), partition.get("filename")
             if isinstance(generation, str) and isinstance(key, str):
                 start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
                 known[generation] = Position(key, start, end, check, seen_ms)
+                closed += [generation] if at.get("closed") else []
+        ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
+        self._has_run = ran_ms is not None
         paths = [os.path.abspath(os.path.expanduser(path)) for path in rejoined(self.file)]
         for path in paths:
             older = positions.get({"filename": path})
@@ -114,6 +125,8 @@ class FileSource(SourceConnector):
             # The process needs descriptors for its connections and for other connectors, too.
             most_files=min(self.most_files, soft_limit() // 4),
             encoding=_encoding(self.encoding),
+            closed=closed,
+            ran_ms=ran_ms,
         )
         self._batches: deque[SourceBatch] = deque()
         self._left_out: set[str] = set()
@@ -157,17 +170,18 @@ class FileSource(SourceConnector):
             for piece, texts in split(block, self.batch_size):
                 at, key = piece.position(now_ms), _shown(piece.key)
                 values: Sequence[Any] = texts
+                most = self._most_value_bytes(key)
                 if self._parse is not None:
                     values = self._values(self._parse, key, texts, now_ms)
-                elif len(piece.data) * oversized.WORST_GROWTH > self.most_bytes:
-                    values = [part for text in texts for part in self._fitting(key, text, self.most_bytes)]
-                self._batches.append(
-                    SourceBatch(
-                        SameKeyRecords(self.topic, key, values),
-                        {"filename": key, "generation": piece.generation},
-                        {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms},
-                    )
-                )
+                elif len(piece.data) * oversized.WORST_GROWTH > most:
+                    values = [part for text in texts for part in self._fitting(key, text, most)]
+                self._batches.append(_batch(SameKeyRecords(self.topic, key, values), piece.generation, at))
+        held = () if self._events is None else self._events.generations
+        for generation, at, closed in self._follower.take_closed_changes(held):
+            self._batches.append(_batch([], generation, at, closed=closed))
+        if not self._has_run and not blocks and not held:
+            self._batches.append(SourceBatch([], {"started": True}, {"seen": now_ms}))
+        self._has_run = True
         self._left_out &= self._follower.left_out.keys()
         for path in self._follower.left_out.keys() - self._left_out:
             self._left_out.add(path)
@@ -176,9 +190,15 @@ class FileSource(SourceConnector):
             self._batches.append(SourceBatch([], {"filename": _shown(key), "generation": generation}, None))
         self._follower.forgotten.clear()
 
+    def _most_value_bytes(self, key: str) -> int:
+        if self.record_bytes is None:
+            return self.most_bytes
+        return min(self.most_bytes, self.record_bytes - oversized.size_of(key))
+
     def _values(self, parse: Parse, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
         values = []
-        short = self.most_bytes // 1024  # no line this short grows too large, even if nested JSON is flattened
+        most = self._most_value_bytes(file)
+        short = most // 1024  # no line this short grows too large, even if nested JSON is flattened
         for text in texts:
             first, _, more = text.partition("\n")
             found = parse(first)
@@ -188,12 +208,12 @@ class FileSource(SourceConnector):
             elif more:
                 found = found._replace(message=f"{found.message}\n{more}")
             value = value_of(found, file, now_ms)
-            if len(text) <= short or oversized.size_of(value) <= self.most_bytes:
+            if len(text) <= short or oversized.size_of(value) <= most:
                 values.append(value)
                 continue
             self._note_oversized(file)
             value = value_of(Parsed(found.timestamp, value["severity"], "", {}), file, now_ms)
-            room = self.most_bytes - oversized.size_of(value)
+            room = most - oversized.size_of(value)
             values += [{**value, "message": part} for part in oversized.pieces(text, room)]
         return values
 
@@ -207,10 +227,19 @@ class FileSource(SourceConnector):
         self.counts["oversized_lines"] += 1
         if file not in self._oversized:
             self._oversized.add(file)
+            limit = f"record.max.bytes={self.most_bytes}"
+            if (most := self._most_value_bytes(file)) < self.most_bytes:
+                limit = f"the {most} bytes that max.message.bytes of topic {self.topic} or of the producer allows"
             logger.warning(
-                "%s: a line of %s exceeds record.max.bytes=%d; such lines are sent unparsed, in pieces if necessary",
-                *(self.name, file, self.most_bytes),
+                "%s: a line of %s exceeds %s; such lines are sent unparsed, in pieces if necessary",
+                *(self.name, file, limit),
             )
+
+
+def _batch(records: Sequence[SourceRecord], generation: str, at: Position, *, closed: bool = False) -> SourceBatch:
+    position = {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
+    partition = {"filename": _shown(at.key), "generation": generation}
+    return SourceBatch(records, partition, {**position, "closed": True} if closed else position)
 
 
 def _left_by_kafka_connect(path: str, end: int) -> dict[str, Position]:

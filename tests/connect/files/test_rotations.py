@@ -74,7 +74,10 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
         write(now_s)
         if rng.random() < 0.3:
             follower.close()
-            follower = Follower(OsLogFiles(), [], [], positions, patterns=[pattern], most_files=most_files)
+            ran_ms = max(position.seen_ms for position in positions.values())
+            follower = Follower(
+                OsLogFiles(), [], [], positions, patterns=[pattern], most_files=most_files, ran_ms=ran_ms
+            )
         if rng.random() < 0.4 or step == 15:
             found += drain(follower, positions, now_s * 1000 + 500)
             if rng.random() < 0.5:  # idle for long enough to release descriptors

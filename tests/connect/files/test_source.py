@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import resource
 import time
 from pathlib import Path
@@ -336,3 +337,113 @@ def test_a_cr_is_text_in_a_file_with_line_feeds(tmp_path: Path) -> None:
     assert read(topics, file=str(log)) == ["start"]
     log.write_bytes(b"start\n10%\r50%\rdone\n")
     assert read(topics, file=str(log)) == ["10%\r50%\rdone"]
+
+
+class Clock:
+    """The time of the source and of the files' changes."""
+
+    def __init__(self) -> None:
+        self.now_ms = 1_000_000
+
+    def append(self, path: Path, line: str) -> None:
+        self.now_ms += 1000
+        with path.open("a") as file:
+            file.write(f"{line}\n")
+        os.utime(path, ns=(self.now_ms * 10**6,) * 2)
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(file_source, "_now_ms", lambda: clock.now_ms)
+    monkeypatch.setattr(file_source, "_LOOK_SHARE", 0)
+    monkeypatch.setattr(file_source, "_LOOK_S", 0)
+    return clock
+
+
+@pytest.mark.parametrize(("idle_s", "gap_s", "warnings"), [(0, 1, 0), (70, 1, 0), (70, 600, 1)])
+def test_deleting_a_file_that_was_seen_to_be_complete_is_no_loss(
+    tmp_path: Path, clock: Clock, caplog: pytest.LogCaptureFixture, idle_s: int, gap_s: int, warnings: int
+) -> None:
+    log, stored = tmp_path / "app.log", Positions()
+    clock.append(log, "one")
+
+    def started() -> FileSource:
+        source = FileSource("c", {"topic": "logs", "file": f"{tmp_path}/*.log"})
+        source.start(stored)
+        return source
+
+    def drain(source: FileSource, after_s: int) -> None:
+        clock.now_ms += after_s * 1000
+        while batch := source.poll(0):
+            stored.set(batch.partition, batch.position)
+
+    source = started()
+    drain(source, 0)
+    drain(source, idle_s)
+    log.unlink()
+    drain(source, gap_s)
+    source.stop()
+    drain(started(), 1)
+    assert caplog.text.count("are lost") == warnings
+
+
+def test_a_file_deleted_while_stopped_is_reported_once_for_each_absence(
+    tmp_path: Path, clock: Clock, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "logs").mkdir()
+    log, topics = tmp_path / "logs/app.log", MemoryTopics()
+    clock.append(log, "one")
+    assert read(topics, file=str(log)) == ["one"]
+    for absences in (1, 2):
+        log.rename(tmp_path / "away")
+        assert read(topics, file=str(log)) + read(topics, file=str(log)) == []
+        assert caplog.text.count("are lost") == absences
+        (tmp_path / "away").rename(log)
+        assert read(topics, file=str(log)) == []
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("first.txt", "second.txt", "third.txt"),
+        ("app.red.log", "app.green.log", "app.blue.log"),
+        ("app.log.old", "app-before.log", "app.log~"),
+        ("monday/app.log", "tuesday/app.log", "friday/app.log"),
+        ("app.log.aa", "app.log.ab", "app.log.ac"),
+    ],
+)
+def test_a_rotation_that_was_never_seen_is_read_or_named(
+    tmp_path: Path, clock: Clock, caplog: pytest.LogCaptureFixture, names: tuple[str, ...]
+) -> None:
+    log, topics = tmp_path / "app.log", MemoryTopics()
+    clock.append(tmp_path / "app-unrelated.log", "older")
+    clock.append(log, "a first line that is long enough to identify the file")
+    read(topics, file=str(log))
+    for name in names:
+        clock.append(log, name)
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        log.rename(tmp_path / name)
+    clock.append(log, "current")
+    found = read(topics, file=str(log))
+    named = [name for name in names if f"{tmp_path / name} is not read" in caplog.text]
+    assert sorted(found + named) == sorted([*names, "current"])
+    assert bool(named) == (names[0] != "app.log.aa")
+    assert "unrelated" not in caplog.text
+
+
+@pytest.mark.parametrize("has_other", [False, True])
+def test_a_file_that_began_and_rotated_while_stopped_is_read_whole(
+    tmp_path: Path, clock: Clock, has_other: bool
+) -> None:
+    log, topics = tmp_path / "app.log", MemoryTopics()
+    clock.append(tmp_path / "app.log.9", "from before the first start")
+    if has_other:
+        clock.append(tmp_path / "other.log", "other")
+    assert read(topics, file=f"{tmp_path}/*.log") == ["other"] * has_other
+    for number in (2, 1):
+        clock.append(log, f"rotation {number}")
+        log.rename(f"{log}.{number}")
+    clock.append(log, "current")
+    assert read(topics, file=f"{tmp_path}/*.log") == ["rotation 2", "rotation 1", "current"]
+    assert read(topics, file=f"{tmp_path}/*.log") == []
