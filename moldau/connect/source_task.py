@@ -120,7 +120,7 @@ class SourceTask:
         # The user's settings for this producer are stronger than those of the connection.
         settings = {**self._connection.settings, **self._config.client}
         if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
-            settings["batch.size"] = min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes)
+            settings["batch.size"] = str(min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes))
         servers = settings.get("bootstrap.servers", self._connection.bootstrap)
         self._connect(replace(self._connection, bootstrap=servers, settings=settings))
         self._stored.load(self._connection, topic)

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import logging
 
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.connect.config import ConnectorConfig
 from moldau.connect.connector import SourceConnector
-from moldau.core.base.errors import MoldauError
 
 logger = logging.getLogger("moldau.connect")
 
@@ -52,7 +51,9 @@ class TopicLimit:
         """The topic may not exist yet, and a source does not need the right to describe its configs."""
         try:
             configs = Cluster(self._connection).topic_configs(topic)
-        except (KafkaException, MoldauError) as error:
+        except KafkaException as error:
+            if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
+                raise  # the task would only wait for the cluster a second time
             logger.debug("%s: max.message.bytes of topic %s is not known: %s", self._name, topic, error)
             return self._producer_bytes
         values = (int(each.value) for each in configs if each.name == "max.message.bytes" and each.value)
