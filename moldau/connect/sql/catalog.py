@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any
 
 import psycopg
@@ -43,6 +44,14 @@ AND pid IS DISTINCT FROM pg_backend_pid() AND (
     relation IN (SELECT oid FROM family UNION ALL SELECT oid FROM own)
     OR %(column)s::name IS NOT NULL AND NOT EXISTS (SELECT FROM own) AND relation IN (SELECT seqrelid FROM pg_sequence)
 )"""
+# A column without a zone may be written in UTC or in the connection's zone. Of sessions that the user may not see, the
+# start is NULL.
+_STARTS = """
+SELECT xact_start::timestamptz({precision}), (xact_start AT TIME ZONE 'UTC')::timestamp({precision}),
+    xact_start::timestamp({precision})
+FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() AND usesysid IS NOT NULL
+AND (xact_start IS NOT NULL OR backend_type IS NULL)
+"""
 _SHAPE = """
 SELECT concat_ws(
     ';', oid, relrowsecurity, relhasrules, relchecks,
@@ -135,6 +144,12 @@ def shape(connection: Connection, table: str) -> object:
 def writers(connection: Connection, table: str, counting: str | None) -> frozenset[str]:
     """The running transactions that write to a table, or have taken a number for its column `counting`."""
     return frozenset(row[0] for row in connection.execute(_WRITERS, {"table": table, "column": counting}))
+
+
+def starts(connection: Connection, precision: int, has_zone: bool) -> set[datetime | None]:
+    """The start times of the other running transactions, as a timestamp column stores them. None for hidden ones."""
+    rows = connection.execute(_STARTS.format(precision=precision))
+    return {start for row in rows for start in (row[:1] if has_zone else row[1:])}
 
 
 def is_unique(connection: Connection, table: str, column: str) -> bool:

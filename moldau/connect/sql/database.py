@@ -271,6 +271,11 @@ class Database(ABC):
         del name, counting
         return frozenset()
 
+    def open_starts(self, column: TypeEngine[Any]) -> frozenset[datetime]:
+        """The values that the start times of the running transactions would have in a column of this type."""
+        del column
+        return frozenset()
+
     def time_column(self, table: Table, names: Sequence[str]) -> Column:
         """The first of these columns that is not NULL. Raises ValueError if they have no times."""
         del table

@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import repeat
 from typing import Any, NamedTuple
@@ -17,13 +17,14 @@ import sqlalchemy as sa
 
 from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
 from moldau.connect.sql.ahead import Ahead
-from moldau.connect.sql.database import Database, Selected, Table
+from moldau.connect.sql.database import Column, Database, Selected, Table
 from moldau.connect.sql.gaps import Gaps, Settling
 from moldau.connect.sql.values import Kind
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TEXT = Schema("string", optional=True)
 _NANOS = "timestamp_nanos"
+_SKIPPED = "skipped"
 _SCHEMAS_MAX = 1000
 
 
@@ -311,7 +312,12 @@ def _digest(row: Sequence[Any]) -> int:
 
 
 class Changed(TablePoller):
-    """Rows by the time of their last change, and where that is the same, by a column that counts up if there is one."""
+    """Rows by the time of their last change, and where that is the same, by a column that counts up if there is one.
+
+    now() is the start of a transaction, which may first write to the table much later. Waiting for all transactions
+    would let other tables hold this one back. So only their start times are skipped, kept in the position, and read
+    when the transactions have ended.
+    """
 
     def __init__(
         self, database: Database, table: Table, topic: str, asked: Asked, stored: Position | None, counting: str | None
@@ -325,6 +331,8 @@ class Changed(TablePoller):
         if stored is not None and isinstance(self._last, int) and (database.has_late_rows or _NANOS in stored):
             self._last = database.jdbc_time(table, self._time, self._type, _jdbc_time(stored))
         self._last_number = None if stored is None else stored.get("incrementing")
+        self._skipped = _parse_skipped(str((stored or {}).get(_SKIPPED) or ""))
+        self._open: frozenset[datetime] = frozenset()  # start times of the transactions that ran at `_until`
         self._until: Any = None
         self._settling: Settling[Any] | None = None
         self._indexed_by = names[0] if len(names) == 1 else None
@@ -339,10 +347,15 @@ class Changed(TablePoller):
         if self._until is None:
             return None
         order = [self._time] if self._number is None else [self._time, self._number]
+        for start in sorted(self._skipped.keys() - self._open):
+            if late := self._late(start, order):
+                return self._batch(late, self._position())
         with self._db.snapshot():
             self._has_new_columns()
             select = self._select.add_columns(*order).order_by(*order)
             new = select.where(self._db.is_before(self._time, self._until), *self._after())
+            if self._skipped:
+                new = new.where(self._time.not_in([self._db.a_time(start, self._type) for start in self._skipped]))
             rows = self._db.connection.execute(new.limit(self._ahead.limit)).all()
             is_full = len(rows) == self._ahead.limit
             if self._together and is_full:
@@ -359,14 +372,41 @@ class Changed(TablePoller):
             self._ahead.ask_for_more()
         return self._found(self._ahead.take(self._asked.rows)) if rows else None
 
+    def _late(self, start: datetime, order: Sequence[Column]) -> Sequence[Any]:
+        """The next rows with a skipped time, whose transaction has ended."""
+        after = self._skipped.pop(start)
+        if not self._has_passed(start):
+            return ()  # they are read in their order
+        with self._db.snapshot():
+            self._has_new_columns()
+            select = self._select.add_columns(*order).order_by(*order)
+            select = select.where(self._time == self._db.a_time(start, self._type))
+            if self._number is not None:
+                select = select.where(self._number.is_not(None) if after is None else self._number > after)
+            rows = self._db.connection.execute(select if self._together else select.limit(self._asked.rows)).all()
+        if not self._together and len(rows) == self._asked.rows:
+            self._skipped[start] = int(rows[-1][-1])
+        return rows
+
+    def _has_passed(self, start: datetime) -> bool:
+        if self._last is None:
+            return False
+        last = self._last if isinstance(self._last, datetime) else datetime.fromisoformat(str(self._last))
+        return start.replace(tzinfo=start.tzinfo or UTC) <= last.replace(tzinfo=last.tzinfo or UTC)
+
     def _found(self, rows: Sequence[Any]) -> SourceBatch:
         """Move on behind these rows."""
-        position: dict[str, Any] = {}
         if self._number is not None:
-            position["incrementing"] = self._last_number = int(rows[-1][-1])
-        last = rows[-1][-1 if self._number is None else -2]
-        position["timestamp"] = self._last = last.isoformat() if isinstance(last, datetime) else last
-        return self._batch(rows, position)
+            self._last_number = int(rows[-1][-1])
+        self._last = rows[-1][-1 if self._number is None else -2]
+        return self._batch(rows, self._position())
+
+    def _position(self) -> Position:
+        position: dict[str, Any] = {} if self._number is None else {"incrementing": self._last_number}
+        position["timestamp"] = self._last.isoformat() if isinstance(self._last, datetime) else self._last
+        if skipped := {start: after for start, after in self._skipped.items() if self._has_passed(start)}:
+            position[_SKIPPED] = _skipped_text(skipped)
+        return position
 
     def _after(self) -> list[sa.ColumnElement[bool]]:
         places = [self._time] if self._number is None else [self._time, self._number]
@@ -386,13 +426,25 @@ class Changed(TablePoller):
         if self._settling is None:
             with self._db.snapshot():
                 until = self._db.now(self._table, self._time, self._type, self._asked.delay_ms)
-            writers = self._db.writers(self._table.name)
-            self._settling = Settling(until, writers, 0.0)
-        else:
-            writers = self._db.writers(self._table.name)
-        self.is_waiting = not self._settling.is_over(writers, 0.0, 0.0)
+            self._settling = Settling(until, self._db.writers(self._table.name), 0.0)
+        # Before the writers: a transaction that is prepared has no session any more, but it is still a writer.
+        starts = self._db.open_starts(self._type)
+        self.is_waiting = not self._settling.is_over(self._db.writers(self._table.name), 0.0, 0.0)
         if not self.is_waiting:
-            self._until, self._settling = self._settling.number, None
+            self._until, self._settling, self._open = self._settling.number, None, starts
+            for start in starts:
+                if start <= self._until and not self._has_passed(start):
+                    self._skipped[start] = None
+
+
+def _skipped_text(skipped: Mapping[datetime, int | None]) -> str:
+    """`TIME,TIME/NUMBER`: with a number, the rows of that time have been read up to it."""
+    return ",".join(start.isoformat() + ("" if after is None else f"/{after}") for start, after in skipped.items())
+
+
+def _parse_skipped(text: str) -> dict[datetime, int | None]:
+    parts = (each.partition("/") for each in text.split(",") if each)
+    return {datetime.fromisoformat(start): int(after) if after else None for start, _, after in parts}
 
 
 def _jdbc_time(stored: Position) -> datetime:

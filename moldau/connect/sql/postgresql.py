@@ -9,6 +9,7 @@ Nothing outlives a transaction (no prepared statement, temporary table or settin
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -33,6 +34,8 @@ from moldau.connect.sql.limits import BaseType, changed, require_unchanged
 from moldau.connect.sql.literals import input_text, literal
 from moldau.connect.sql.values import Kind, convert, kind_of
 
+logger = logging.getLogger("moldau.connect")
+
 _LONGEST_NAME = 63  # bytes
 _COPY_ROWS = 8  # fewer rows are faster as statements
 _STAGE_ROWS = 100  # the same for a temporary table, which also leaves dead rows in the catalog
@@ -45,7 +48,8 @@ _SNAPSHOT = """
 SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
 SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL extra_float_digits = 3
 """
-# now() is the start of a transaction, which may write its first row later. One that is older holds nothing back.
+# now() is the start of a transaction, which may write its first row later. One that is older holds nothing back:
+# the poller reads its rows when it has ended.
 _CLOCK = """
 SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -79,6 +83,7 @@ class PostgreSQL(Database):
 
         self._writes = writes
         self._once = once
+        self._warned_of_hidden_sessions = False
         self._copying: ExitStack | None = None  # a COPY whose rows are sent, and whose response nobody waited for yet
         self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
         self._written: dict[TableName, Table] = {}  # by those two
@@ -250,6 +255,21 @@ class PostgreSQL(Database):
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
         with self.transaction():
             return catalog.writers(self.driver, self.quote(name), counting)
+
+    def open_starts(self, column: TypeEngine[Any]) -> frozenset[datetime]:
+        precision = getattr(column, "precision", None)
+        with self.snapshot():
+            found = catalog.starts(
+                self.driver, 6 if precision is None else precision, getattr(column, "timezone", False)
+            )
+        if None in found and not self._warned_of_hidden_sessions:
+            self._warned_of_hidden_sessions = True
+            logger.warning(
+                "polling by time can miss rows, because %s cannot see when other users' transactions began; "
+                "run GRANT pg_read_all_stats TO %s, or set timestamp.delay.interval.ms to the longest transaction",
+                *[self.quote(self._driver.info.user)] * 2,
+            )
+        return frozenset(filter(None, found))
 
     def time_column(self, table: Table, names: Sequence[str]) -> Column:
         for name in names:

@@ -10,6 +10,7 @@ import pytest
 from sqlalchemy import event
 
 from moldau.connect import Position
+from moldau.connect.sql import postgresql as postgresql_module
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.connecting import connect
 from moldau.connect.sql.database import Database, TableName
@@ -103,3 +104,64 @@ def test_a_table_without_new_rows_is_asked_one_question(postgresql: Target, data
         assert len(asked) == 1
     postgresql.sql("INSERT INTO t VALUES (3)")
     assert _read(each)[0] == [3]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("mode", "column"),
+    [("timestamp", "timestamptz"), ("timestamp+incrementing", "timestamptz"), ("timestamp", "timestamp(5)")],
+)
+def test_a_transaction_that_writes_long_after_its_start_loses_no_row(
+    postgresql: Target, database: Database, monkeypatch: pytest.MonkeyPatch, mode: str, column: str, restarts: bool
+) -> None:
+    monkeypatch.setattr(postgresql_module, "_CLOCK", "SELECT clock_timestamp()")  # every transaction counts as old
+    postgresql.sql(f"ALTER TABLE t ADD at {column} DEFAULT now()")
+    asked = ASKED._replace(mode=mode, timestamps=["at"])
+    each, position = _poller(database, None, asked), None
+
+    def read_all() -> list[int]:
+        nonlocal each, position
+        found: list[int] = []
+        while (batch := each.read()) is not None:
+            assert mode == "timestamp" or len(batch.records) <= asked.rows
+            found += [record.value["id"] for record in batch.records]
+            position = batch.position
+            if restarts:
+                each = _poller(database, position, asked)
+        return sorted(found)
+
+    with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as slow:
+        slow.execute("SELECT 1")
+        postgresql.sql("INSERT INTO t VALUES (100)")
+        assert read_all() == [100]
+        slow.execute("INSERT INTO t SELECT generate_series(1, 9)")
+        assert read_all() == []
+    postgresql.sql("INSERT INTO t VALUES (101)")
+    assert read_all() == [*range(1, 10), 101]
+    assert position is not None
+    assert "skipped" not in position
+
+
+def test_a_stored_position_with_skipped_times(postgresql: Target, database: Database) -> None:
+    postgresql.sql("ALTER TABLE t ADD at timestamp")
+    postgresql.sql("INSERT INTO t VALUES (1, '2026-01-01'), (2, '2026-01-01'), (3, '2026-01-02'), (4, '2026-01-03')")
+    last = {"timestamp": "2026-01-03T00:00:00", "incrementing": 4}
+    asked = ASKED._replace(mode="timestamp+incrementing", timestamps=["at"])
+    each = _poller(database, {**last, "skipped": "2026-01-01T00:00:00/1,2026-01-02T00:00:00"}, asked)
+    assert [_read(each), _read(each)] == [([2], {**last, "skipped": "2026-01-02T00:00:00"}), ([3], last)]
+
+
+def test_transactions_that_the_user_cannot_see_are_reported(
+    postgresql: Target, database: Database, caplog: pytest.LogCaptureFixture
+) -> None:
+    postgresql.sql("ALTER TABLE t ADD at timestamp; CREATE ROLE polling; GRANT ALL ON SCHEMA public TO polling")
+    postgresql.sql("GRANT SELECT ON t TO polling")
+    each = _poller(database, None, ASKED._replace(mode="timestamp", timestamps=["at"]))
+    with psycopg.connect(postgresql.url.removeprefix("jdbc:")):
+        each.read()
+        assert not caplog.text
+        with database.transaction():
+            database.execute("SET ROLE polling")
+        each.read()
+        each.read()
+    assert caplog.text.count("GRANT pg_read_all_stats") == 1
