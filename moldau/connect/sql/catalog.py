@@ -72,7 +72,8 @@ SELECT
         OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN (SELECT oid FROM family) AND NOT tgisinternal),
     EXISTS (SELECT FROM rules WHERE is_referenced OR contype = 'x'),
     relkind = 'p' OR EXISTS (SELECT FROM rules WHERE is_own AND contype IN ('c', 'f')),
-    has_database_privilege(current_database(), 'TEMPORARY')
+    has_database_privilege(current_database(), 'TEMPORARY'),
+    EXISTS (SELECT FROM pg_constraint WHERE condeferred)
 FROM pg_class WHERE oid = to_regclass(%(table)s)
 """
 _UNIQUE = f"""{_FAMILY}
@@ -160,7 +161,7 @@ def is_unique(connection: Connection, table: str, column: str) -> bool:
 def describe(connection: Connection, table: str) -> tuple[Traits, dict[str, BaseType]]:
     """The traits of a table that exists, and the types of its columns."""
     asked = {"table": table}
-    [(is_view, row_by_row, is_ordered, has_checks, can_stage)] = connection.execute(_TABLE, asked).fetchall()
+    [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, asked)
     indexes = connection.execute(_UNIQUE, asked).fetchall()
     types: dict[str, BaseType] = {}
     not_null, required, numbered, comparable = set(), set(), set(), set()
@@ -182,6 +183,8 @@ def describe(connection: Connection, table: str) -> tuple[Traits, dict[str, Base
         row_by_row=is_view or row_by_row,
         is_ordered=is_ordered,
         has_checks=has_checks,
+        # Triggers and cascades may reach the constraints of any other table.
+        defers=any_deferred and (is_view or row_by_row or is_ordered),
         can_stage=can_stage,
         unique=frozenset(frozenset(columns or ()) for (columns,) in indexes),
         not_null=frozenset(not_null),

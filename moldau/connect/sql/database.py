@@ -43,6 +43,7 @@ class Traits(NamedTuple):
     row_by_row: bool = True  # a statement with many rows could behave differently: triggers, references to itself
     is_ordered: bool = True  # other tables refer to it, or it has an exclusion constraint
     has_checks: bool = True  # a row can be rejected for more than its types and NOT NULL
+    defers: bool = False  # writing to it may leave a constraint to be checked at commit
     can_stage: bool = False  # the user may create temporary tables
     unique: frozenset[frozenset[str]] = frozenset()  # the columns of unique indexes; none for one with expressions
     not_null: frozenset[str] = frozenset()
@@ -206,9 +207,6 @@ class Database(ABC):
         for column, type_ in columns.items():
             definition = f"{self.quote(column)} {self.own_type(type_).compile(dialect=self._engine.dialect)}"
             self.execute(f"ALTER TABLE {self.quote(name)} ADD COLUMN {definition}")
-
-    def check_deferred(self) -> None:  # noqa: B027 - not every database has them
-        """Check the constraints that wait for the end of the transaction. They go on waiting for what comes after."""
 
     def insert_defaults(self, table: Table, count: int) -> None:
         """Add rows that say nothing."""

@@ -40,6 +40,7 @@ _LONGEST_NAME = 63  # bytes
 _COPY_ROWS = 8  # fewer rows are faster as statements
 _STAGE_ROWS = 100  # the same for a temporary table, which also leaves dead rows in the catalog
 _STAGING = "pg_temp.moldau_staging"
+_CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
 _CANCEL_S = 5.0
 _DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
 _LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '5s', true) WHERE current_setting('lock_timeout') = '0'"
@@ -178,11 +179,6 @@ class PostgreSQL(Database):
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         return JSONB() if isinstance(column, sa.JSON) else column
-
-    def check_deferred(self) -> None:
-        with self.connection.begin_nested() as check:
-            self.execute("SET CONSTRAINTS ALL IMMEDIATE")
-            check.rollback()
 
     has_late_rows = True
 
@@ -437,6 +433,8 @@ class PostgreSQL(Database):
     def _queue(self, table: Table, statements: Sequence[str]) -> None:
         if self._copying is not None:
             self.finish()
+        if table.traits.defers:  # as if each record were committed, or the end of the batch would decide
+            statements = [f"{statement};{_CHECK_DEFERRED}" for statement in statements]
         self._statements += statements
         self._written[table.name] = table
 

@@ -160,21 +160,14 @@ class SqlSink(SinkConnector):
     def _refused(self, records: Sequence[SinkRecord]) -> dict[int, str]:
         """Why single records do not go in, each tried after those before it. Nothing of it stays."""
         # Most do: halves that go in as a whole need not be looked at further.
-        everything = [range(len(records))]
-        return (
-            self._tried(records, everything)
-            or self._tried(records, _single(range(len(records))))
-            or self._tried(records, everything, at_commit=True)
-        )
+        everything = range(len(records))
+        return self._tried(records, [everything]) or self._tried(records, _single(everything))
 
-    def _tried(self, records: Sequence[SinkRecord], parts: Sequence[range], at_commit: bool = False) -> dict[int, str]:
-        """Write some parts of the records, and those that are refused by halves.
-
-        With `at_commit`, the constraints count that the database checks at the end of a transaction.
-        """
+    def _tried(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
+        """Write some parts of the records, and those that are refused by halves."""
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
-        some_went_in = has_altered = self._has_altered = False
+        has_altered = self._has_altered = False
         with self._db.transaction(), self._db.connection.begin_nested() as trial:
             while left:
                 part = left.pop()
@@ -182,23 +175,17 @@ class SqlSink(SinkConnector):
                     with self._db.savepoint():
                         self._write(records[part.start : part.stop])
                         self._db.finish()
-                        if at_commit:
-                            self._db.check_deferred()
-                    some_went_in = True
                 except self._db.refusals as error:
                     if self._has_altered:  # that is rolled back; looking a table up costs more than the attempt
                         self._tables.clear()
                         self._has_altered, has_altered = False, True
                     if len(part) == 1:
                         reasons[part.start] = str(error).partition("\n")[0]
-                        if not self.skips_bad_records and not at_commit:
+                        if not self.skips_bad_records:
                             break
                     else:
                         middle = len(part) // 2
                         left += [part[middle:], part[:middle]]
-                if at_commit and not left and some_went_in:
-                    # The row that a refused one refers to may have come after it.
-                    left, reasons, some_went_in = _single(reversed(reasons)), {}, False
             trial.rollback()
         if has_altered or self._has_altered:
             self._tables.clear()

@@ -23,6 +23,8 @@ TABLES = {
 }
 OF_POSTGRESQL = {
     "view": "CREATE TABLE u (id int PRIMARY KEY, a int NOT NULL, b int); CREATE VIEW t AS SELECT * FROM u",
+    "deferred unique": "CREATE TABLE t (id int PRIMARY KEY, a int UNIQUE DEFERRABLE INITIALLY DEFERRED, b int)",
+    "deferred key": "CREATE TABLE t (id int PRIMARY KEY, a int REFERENCES t DEFERRABLE INITIALLY DEFERRED, b int)",
     "partitions": """CREATE TABLE t (id int PRIMARY KEY, a int, b int) PARTITION BY RANGE (id);
         CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (4);
         CREATE TABLE high PARTITION OF t FOR VALUES FROM (4) TO (7)""",

@@ -500,13 +500,25 @@ def test_a_tombstone_deletes_also_a_key_that_was_written_in_another_way(
     assert postgresql.sql("SELECT name FROM t") == []
 
 
-def test_records_that_the_database_refuses_at_the_end_of_the_transaction(postgresql: Target) -> None:
-    """A deferred constraint is checked at commit, and a row may come before the one that it refers to."""
+@pytest.mark.parametrize("batch", [1, 3, 100])
+def test_deferred_constraints_are_checked_after_each_record(postgresql: Target, batch: int) -> None:
     postgresql.sql(
         """CREATE TABLE t (id int PRIMARY KEY, above int REFERENCES t DEFERRABLE INITIALLY DEFERRED,
         place int, UNIQUE (place) DEFERRABLE INITIALLY DEFERRED)"""
     )
     rows = [(1, 2, 1), (2, None, 2), (3, 9, 3), (4, 1, 4), (5, None, 4), (6, 7, 6), (7, 8, 7), (8, None, 8)]
     given = records(*((None, dict(zip(("id", "above", "place"), row, strict=True))) for row in rows))
-    assert [each.offset for each in run(postgresql, {}, given).refused] == [2, 4]
-    assert postgresql.sql("SELECT id FROM t ORDER BY id") == [(1,), (2,), (4,), (6,), (7,), (8,)]
+    assert [each.offset for each in run(postgresql, {}, given, batch=batch).refused] == [0, 2, 3, 5, 6]
+    assert postgresql.sql("SELECT id FROM t ORDER BY id") == [(2,), (5,), (8,)]
+
+
+def test_a_trigger_may_satisfy_a_deferred_constraint(postgresql: Target) -> None:
+    postgresql.sql(
+        """CREATE TABLE parent (id int PRIMARY KEY);
+        CREATE TABLE t (id int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+        CREATE FUNCTION add_parent() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN INSERT INTO parent VALUES (NEW.id); RETURN NEW; END $$;
+        CREATE TRIGGER later AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION add_parent()"""
+    )
+    run(postgresql, {}, records((None, {"id": 1}), (None, {"id": 2})))
+    assert postgresql.sql("SELECT id FROM t ORDER BY id") == [(1,), (2,)]
