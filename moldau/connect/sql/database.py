@@ -157,10 +157,10 @@ class Database(ABC):
         """The table, or None if there is none."""
         shape = self.shape(name)  # first, so that it tells of a change meanwhile
         inspector = sa.inspect(self.connection)
+        # Such columns are read and written as text. catch_warnings would undo the filter for the threads of other tasks.
+        warnings.filterwarnings("ignore", "Did not recognize type", sa.exc.SAWarning)
         try:
-            with warnings.catch_warnings():
-                warnings.filterwarnings("ignore", "Did not recognize type")  # such columns are read and written as text
-                found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
+            found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
         except sa.exc.NoSuchTableError:
             return None
         return Table(name, {str(column["name"]): column["type"] for column in found}, shape)

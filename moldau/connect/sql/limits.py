@@ -5,8 +5,10 @@ Pure logic, for values that values.py has converted. For the text of other types
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Callable, Sequence
+from datetime import datetime, time
 from decimal import MAX_PREC, Context, Decimal
 from typing import Any, NamedTuple
 
@@ -16,6 +18,8 @@ _EXACT = Context(prec=MAX_PREC)
 _REAL = struct.Struct("f")
 _HEADER = 4  # PostgreSQL adds it to the modifiers of numeric and of texts
 _NAME_BYTES = 63
+_OCTAL_BYTE = re.compile(r"\\[23][0-7]{2}")  # how PostgreSQL prints a "char" that is not ASCII
+_FRACTION = re.compile(r"[.]([0-9]+)")
 
 
 class BaseType(NamedTuple):
@@ -46,8 +50,10 @@ def _test(type_: BaseType) -> Callable[[Any], bool] | None:
     name, modifier = type_.name, type_.modifier
     if name == "float4":
         return _fits_real
-    if name in ("name", "char"):
-        return lambda value: len(value.encode()) <= (_NAME_BYTES if name == "name" else 1)
+    if name == "name":
+        return lambda value: len(value.encode()) <= _NAME_BYTES
+    if name == "char":
+        return lambda value: len(value.encode()) <= 1 or _OCTAL_BYTE.fullmatch(value) is not None
     if modifier < 0:
         return None
     if name == "numeric":
@@ -56,8 +62,14 @@ def _test(type_: BaseType) -> Callable[[Any], bool] | None:
     if name == "varchar":  # spaces beyond the length are dropped, other characters are an error
         return lambda value: len(value) <= modifier - _HEADER
     if name in ("timestamp", "timestamptz", "time", "timetz") and modifier < 6:
-        return lambda value: isinstance(value, str) or value.microsecond % 10 ** (6 - modifier) == 0
+        return lambda value: _fits_precision(value, modifier)
     return None
+
+
+def _fits_precision(value: time | datetime | str, digits: int) -> bool:
+    if isinstance(value, str):  # one that Python does not have
+        return all(len(fraction.rstrip("0")) <= digits for fraction in _FRACTION.findall(value))
+    return not value.microsecond % 10 ** (6 - digits)
 
 
 def _fits_scale(value: Decimal, scale: int) -> bool:

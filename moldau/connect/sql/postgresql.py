@@ -58,7 +58,7 @@ AND xact_start > clock_timestamp() - interval '2 seconds' AND application_name <
 """
 _TEMPORAL = (Kind.DATE, Kind.TIME, Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP)
 _TIME_TYPES = ("time", "timetz", "timestamp", "timestamptz")
-_FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]")
+_FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]|[.][0-9]{6}0*[1-9][0-9]* *[sS]")
 _PLAIN_NUMBER = re.compile(r"-?[0-9]+[.][0-9]+")
 
 
@@ -323,7 +323,9 @@ class PostgreSQL(Database):
         if type_.name in ("interval", *_TIME_TYPES):
             for text in filter(_FINER_THAN_MICROSECONDS.search, texts):
                 raise changed(type_, text)
-        if type_.name == "money" and not type_.is_array:
+        if type_.name == "money":
+            if type_.is_array:
+                texts = [item.strip(' "') for text in texts for item in re.split("[{},]", text)]
             differs, texts = "v::money::numeric <> v::numeric", list(filter(_PLAIN_NUMBER.fullmatch, texts))
         elif type_.modifier >= 0 and type_.name in ("numeric", "varchar", "interval", *_TIME_TYPES):
             differs = f"v::{type_.declared} <> v::{type_.unlimited}"

@@ -50,9 +50,16 @@ class StoredOffsets:
         self._db = database
         self._connector = connector
         self._ids: Mapping[str, str] = {}
-        with database.transaction():
-            _TABLE.create(database.connection, checkfirst=True)
+        self._create_table()
         self._has_ids = self._has_id_column() or self._add_id_column()
+
+    def _create_table(self) -> None:
+        try:
+            with self._db.transaction():
+                _TABLE.create(self._db.connection, checkfirst=True)
+        except (sa.exc.IntegrityError, sa.exc.ProgrammingError, sa.exc.OperationalError) as error:
+            if error.connection_invalidated or not self._has_id_column():  # else another task has just created it
+                raise
 
     def _has_id_column(self) -> bool:
         with self._db.transaction():

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from moldau.client.admin import Cluster
-from moldau.connect import BadRecords, worker
+from moldau.connect import BadRecords, sink_task, worker
 from moldau.connect.config import WorkerSettings
 from moldau.connect.sql.postgresql import PostgreSQL as Connection
 from moldau.connect.sql.sink import SqlSink
@@ -83,6 +83,27 @@ def test_deleting_a_connector_cancels_its_statement(
         running.delete("c")
         assert not task.alive
         assert not postgresql.sql(waiting)
+
+
+@pytest.mark.slow
+def test_a_lost_connection_skips_no_record(rig: Rig, postgresql: Target) -> None:
+    postgresql.sql("CREATE TABLE lines (id int)")
+    _produce(rig, b"1", b"2", b"3")
+    terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted AND mode = 'RowExclusiveLock'"
+    with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other, rig.worker() as running:
+        other.execute("LOCK lines IN SHARE MODE")  # the sink waits in the middle of its batch
+        running.create(_sink(postgresql, **{"errors.tolerance": "all"}))
+        until(lambda: bool(postgresql.sql(terminate)))
+        other.commit()
+        until(lambda: postgresql.sql("SELECT next_offset FROM moldau_connect_offsets") == [(3,)])
+    assert postgresql.sql("SELECT id FROM lines ORDER BY id") == [(1,), (2,), (3,)]
+
+
+def test_once_ends_when_the_records_do_not_come(rig: Rig, sqlite: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sink_task, "_ONCE_SILENCE_S", 0.0)
+    monkeypatch.setattr(sink_task.SinkTask, "_read", lambda self: [])  # as from a partition without a leader
+    _produce(rig, b"1")
+    assert "although it is not at the end of its topics" in str(_once(rig, _sink(sqlite)).failure)
 
 
 def test_a_policy_rejects_single_rows(postgresql: Target) -> None:

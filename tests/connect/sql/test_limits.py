@@ -25,6 +25,10 @@ CASES: list[tuple[str, Any, Any]] = [
     ("timestamp(0)", 1000, 1500),
     ("timestamptz", "2026-01-01T00:00:00.123456000Z", "2026-01-01T00:00:00.123456789Z"),
     ("interval(0)", "1 second", "1.5 seconds"),
+    ("interval", "0.000001 seconds", "0.0000001 seconds"),
+    ("money[]", [1.25, None], [1.25, 1.255]),
+    ("timestamp(1)", "12020-01-01 00:00:00.50", "12020-01-01 00:00:00.55"),
+    ("pg_catalog.char", "\\377", "ab"),
 ]
 
 

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+
 from moldau.connect import TopicPartition
 from moldau.connect.sql.sink import SqlSink
 from tests.connect.sql.conftest import Target
+from tests.support.connect_rig import until
 
 PLACE = TopicPartition("t", 0)
 WITHOUT_TOPIC_IDS = """CREATE TABLE moldau_connect_offsets (
@@ -29,3 +34,14 @@ def test_an_offset_without_id_is_kept_and_one_of_another_topic_is_not(target: Ta
     assert [_offset(target, "first"), _offset(target, "first")] == [10, 10]
     assert target.sql("SELECT * FROM moldau_connect_offsets") == [("c", "t", 0, 10, "first")]
     assert _offset(target, "second") == 0
+
+
+def test_a_sink_starts_while_another_creates_the_offsets_table(postgresql: Target) -> None:
+    with ThreadPoolExecutor() as threads, psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other:
+        other.execute(WITHOUT_TOPIC_IDS)
+        other.execute("ALTER TABLE moldau_connect_offsets ADD topic_id varchar(36)")
+        other.execute("INSERT INTO moldau_connect_offsets VALUES ('c', 't', 0, 10, 'first')")
+        offset = threads.submit(_offset, postgresql, "first")
+        until(lambda: bool(postgresql.sql("SELECT 1 FROM pg_locks WHERE NOT granted")))
+        other.commit()
+        assert offset.result() == 10
