@@ -157,7 +157,7 @@ class Database(ABC):
         """The table, or None if there is none."""
         shape = self.shape(name)  # first, so that it tells of a change meanwhile
         inspector = sa.inspect(self.connection)
-        # Such columns are read and written as text. catch_warnings would undo the filter for the threads of other tasks.
+        # Such columns are read and written as text. catch_warnings is not safe with the threads of other tasks.
         warnings.filterwarnings("ignore", "Did not recognize type", sa.exc.SAWarning)
         try:
             found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)

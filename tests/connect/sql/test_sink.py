@@ -265,7 +265,7 @@ def test_rows_and_records_write_the_same(target: Target, rows: list[tuple[Any, .
                 return  # their table may differ from here on: records that are refused come again without the bad ones
     finally:
         sink.stop()
-    assert target.sql("SELECT * FROM as_rows") == target.sql("SELECT * FROM as_records")
+    assert repr(target.sql("SELECT * FROM as_rows")) == repr(target.sql("SELECT * FROM as_records"))  # NaN != NaN
 
 
 def test_the_server_takes_rows_in_while_others_are_read(postgresql: Target) -> None:
