@@ -24,7 +24,7 @@ COPY requirements/dev.txt /tmp/versions.txt
 RUN --mount=type=bind,from=build,source=/dist,target=/dist \
     python -m pip install --no-cache-dir --disable-pip-version-check -c /tmp/versions.txt "$(echo /dist/*.whl)[security,console,schema,connect]" \
     && rm /tmp/versions.txt \
-    && install -d -m 0775 -o 10001 -g 0 /var/lib/moldau /etc/moldau
+    && install -d -m 0775 -o 10001 -g 0 /var/lib/moldau /var/lib/moldau.formatted /etc/moldau
 # Any user of group 0 will do as well: some platforms choose one.
 USER 10001:0
 WORKDIR /var/lib/moldau

@@ -28,6 +28,8 @@ x-settings: &settings
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
+  # A node formats its volume only once: later, an empty volume means a lost disk.
+  MOLDAU_AUTO_FORMAT_MARKER_DIR: /var/lib/moldau.formatted
 
 services:
   node-1:
@@ -40,6 +42,7 @@ services:
       - "${LISTEN_IP:-127.0.0.1}:9091:9092"
     volumes:
       - data-1:/var/lib/moldau
+      - formatted:/var/lib/moldau.formatted
 
   node-2:
     <<: *node
@@ -51,6 +54,7 @@ services:
       - "${LISTEN_IP:-127.0.0.1}:9092:9092"
     volumes:
       - data-2:/var/lib/moldau
+      - formatted:/var/lib/moldau.formatted
 
   node-3:
     <<: *node
@@ -62,6 +66,7 @@ services:
       - "${LISTEN_IP:-127.0.0.1}:9093:9092"
     volumes:
       - data-3:/var/lib/moldau
+      - formatted:/var/lib/moldau.formatted
 
   prometheus:
     extends: {file: monitoring.yaml, service: prometheus}
@@ -82,3 +87,4 @@ volumes:
   data-1:
   data-2:
   data-3:
+  formatted:

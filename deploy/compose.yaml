@@ -18,10 +18,13 @@ services:
       KAFKA_LISTENERS: INSIDE://0.0.0.0:19092,OUTSIDE://0.0.0.0:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://moldau:19092,OUTSIDE://${KAFKA_HOST:-localhost}:${KAFKA_PORT:-9092}
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT
+      # A node formats its volume only once: later, an empty volume means a lost disk.
+      MOLDAU_AUTO_FORMAT_MARKER_DIR: /var/lib/moldau.formatted
     ports:
       - "${LISTEN_IP:-127.0.0.1}:${KAFKA_PORT:-9092}:9092"
     volumes:
       - data:/var/lib/moldau
+      - formatted:/var/lib/moldau.formatted
     ulimits:
       nofile: 1048576
     stop_grace_period: 30s
@@ -54,4 +57,5 @@ services:
 
 volumes:
   data:
+  formatted:
   prometheus:

@@ -35,6 +35,12 @@ services:
         test -e registry.pem ||
           moldau cert issue registry --host registry --host localhost --host "$$PUBLIC_HOST" --dir . ||
           echo "the registry needs /etc/moldau/registry.pem: a key and a certificate for the host 'registry'" >&2
+        for marker in /etc/moldau/formatted/node-*; do
+          if test -e "$$marker" && ! test -e /var/lib/moldau/meta.properties; then
+            echo "The data volume is empty, but this node had data. If its disk was replaced, remove $$marker" >&2
+            exit 1
+          fi
+        done
         test -e /var/lib/moldau/meta.properties ||
           echo "$$ADMIN_PASSWORD" |
           moldau storage format --data-dir /var/lib/moldau --user admin --password-file -
@@ -61,6 +67,8 @@ services:
       KAFKA_SSL_KEYSTORE_LOCATION: /etc/moldau/broker.pem
       KAFKA_AUTHORIZER_CLASS_NAME: org.apache.kafka.metadata.authorizer.StandardAuthorizer
       KAFKA_SUPER_USERS: User:admin
+      # A node formats its volume only once: later, an empty volume means a lost disk.
+      MOLDAU_AUTO_FORMAT_MARKER_DIR: /etc/moldau/formatted
       # What Prometheus may read about: everything.
       MOLDAU_METRICS_PRINCIPAL: User:admin
     ports:

@@ -77,6 +77,17 @@ def test_the_brokers_variables_are_settings(name: str) -> None:
             assert settings.values["listeners"] == environment["KAFKA_LISTENERS"]
 
 
+@pytest.mark.parametrize("name", ["cluster.yaml", "compose.yaml", "secure.yaml"])
+def test_a_node_remembers_on_another_volume_that_it_formatted(name: str) -> None:
+    nodes = [each for each in project(name)["services"].values() if "KAFKA_LISTENERS" in each.get("environment", {})]
+    assert nodes
+    for node in nodes:
+        markers = Path(node["environment"]["MOLDAU_AUTO_FORMAT_MARKER_DIR"])
+        (target,) = [mount["target"] for mount in node["volumes"] if markers.is_relative_to(mount["target"])]
+        assert target != DATA
+        assert any(target in each.rest.split() for each in last_stage() if each.word == "RUN"), "the user owns it"
+
+
 def test_the_nodes_of_the_cluster_find_each_other() -> None:
     services = {name: each for name, each in project("cluster.yaml")["services"].items() if each["image"] == "moldau"}
     assert len(services) == 3
@@ -175,6 +186,11 @@ def test_the_secure_broker_serves_who_logs_in(tmp_path: Path) -> None:
         assert {path: path.read_bytes() for path in before} == before
         broker = start(network, "moldau", services["moldau"])
         wait_until("the broker is healthy", lambda: healthy(broker), PATIENCE_S)
+        emptied = {**services["prepare"], "volumes": [{"source": "settings", "target": "/etc/moldau"}]}
+        refusing = start(network, "prepare-without-data", emptied)
+        wait_until("it has seen the empty volume", lambda: not refusing.running, PATIENCE_S)
+        assert refusing.stop() == [1]
+        assert "this node had data" in refusing.log.read_text()
         # What the registry is given is enough for every command.
         admin = {key: services["registry"]["environment"][key] for key in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
         said = broker.call("moldau", "topic", "create", "orders", **admin)
