@@ -39,12 +39,14 @@ from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batc
 from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse
 from moldau.core.protocol.messages.alter_partition import PartitionData as AlteredData
 from moldau.core.protocol.messages.alter_partition import TopicData as AlteredTopicData
+from moldau.core.protocol.messages.assign_replicas_to_dirs import AssignReplicasToDirsRequest
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse
 from moldau.core.protocol.messages.list_offsets import ListOffsetsRequest
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.protocol.single_fetch import SingleFetched
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.fetch_sessions import FetchSessions
+from moldau.core.replication.insync import LOST_DIRECTORY
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peers import Peers
 from moldau.core.replication.replicas import Replicas
@@ -238,12 +240,14 @@ class Channel:
         self._node = node
 
     def ask(self, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
-        assert isinstance(request, AlterPartitionRequest)
+        assert isinstance(request, AlterPartitionRequest | AssignReplicasToDirsRequest)
         world, node = self._node.world, self._node
 
         def arrive() -> None:
             if node.id in world.cut_off:
                 world.later(node, partial(then, LinkFailure.TIMED_OUT))
+            elif isinstance(request, AssignReplicasToDirsRequest):
+                world.controller.assign_directory(request)  # the broker goes by the metadata, not by the response
             else:
                 world.later(node, partial(then, world.controller.alter_partition(request)))
 
@@ -408,6 +412,20 @@ class Controller:
         if live:
             self.change(self._world.dice.choice(live), self.state.isr, raise_epoch=True)
             self.publish()
+
+    def assign_directory(self, request: AssignReplicasToDirsRequest) -> None:
+        """A replica that is assigned to the LOST directory gives up leadership."""
+        id, state = request.broker_id, self.state
+        if request.broker_epoch != self.epochs.get(id) or id not in state.replicas:
+            return
+        for directory in request.directories:
+            if any(topic.topic_id == self.topic_id for topic in directory.topics):
+                directories = list(state.directories)
+                directories[state.replicas.index(id)] = directory.id
+                self.state = state._replace(directories=tuple(directories), partition_epoch=state.partition_epoch + 1)
+                if directory.id == LOST_DIRECTORY:
+                    self.drop(id)
+                self.publish()
 
     def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
         if request.broker_epoch != self.epochs.get(request.broker_id):

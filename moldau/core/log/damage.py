@@ -9,15 +9,18 @@ again. Missing records do: the checkpoints and indexes that reveal them are rewr
 from __future__ import annotations
 
 import logging
+from contextlib import ExitStack, suppress
 from enum import Enum
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.base.options import LONG_MAX
-from moldau.core.log.names import DAMAGE_FILE
+from moldau.core.log.names import DAMAGE_FILE, ORIGINAL_SUFFIX, TEMPORARY_SUFFIX
 
 logger = logging.getLogger(__name__)
+
+COPY_CHUNK = 1 << 20
 
 
 class DamagedSegment(CorruptData):
@@ -71,3 +74,28 @@ def load_damage(files: Files, directory: str) -> Damage | None:
         return Damage(Kind(kind), int(start), int(end), reason)
     except ValueError:
         return Damage(Kind.CORRUPT, 0, LONG_MAX, f"{DAMAGE_FILE} exists but cannot be parsed")
+
+
+def keep_original(files: Files, path: str) -> None:
+    """Copy a segment beside itself, where a repair removes it with the other old files. A failure is only logged."""
+    target = path + ORIGINAL_SUFFIX
+    if files.exists(target):
+        return  # the older copy has more
+    temporary = target + TEMPORARY_SUFFIX
+    try:
+        with ExitStack() as stack:
+            source = files.open_read(path)
+            stack.callback(files.close, source)
+            copy = files.open_append(temporary)
+            stack.callback(files.close, copy)
+            position = 0
+            while chunk := files.pread(source, COPY_CHUNK, position):
+                position += files.writev(copy, [chunk])
+            files.sync_data(copy)
+        files.rename(temporary, target)
+        files.sync_directory(path.rpartition("/")[0])
+        logger.warning("%s is damaged: a copy is kept as %s", path, target)
+    except OSError as error:
+        logger.warning("%s is damaged, and no copy could be kept: %s", path, error)
+        with suppress(OSError):
+            files.unlink(temporary)

@@ -95,6 +95,7 @@ class LogDirectory:
         self.offline = False
         self.problem = ""  # why it is offline
         self.clean = False  # how the last run ended
+        self._crashed = False  # it had records then, and was not shut down
         self.recovered = Recovered()  # what opening had to scan, and to cut
         self.meta: MetaProperties | None = None
         self.on_offline: Callable[[str], None] = _ignore
@@ -193,7 +194,9 @@ class LogDirectory:
         self.damaged_copies = found.damaged
         ends = read_offsets(self._files, self.path, names.RECOVERY_POINTS_FILE)
         known = {*found.keys, *found.undecided}
-        self.vanished = {key: end for key, end in ends.items() if end and key not in known}
+        deleted = {path.rpartition("/")[2].rpartition(".")[0] for path in found.left}
+        absent = {key: end for key, end in ends.items() if end and key not in known}
+        self.vanished = {key: end for key, end in absent.items() if names.deleted_stem(*key) not in deleted}
         for path in found.left:
             if self.reserve.given_up:
                 remove_tree(self._files, path)  # what follows may need the room
@@ -217,6 +220,7 @@ class LogDirectory:
             log.last_watermark = watermarks.get(key, 0)
             loaders[log] = Loader(self._files, log, hints)
         self._load(loaders)
+        self._crashed = not self.clean and any([*self.vanished, *(log.end_offset for log in loaders)])
         self._sync_recovered()
         for key, log in self.logs.items():
             # A clean end left everything synced; after a crash the old points stay until the next checkpoint.
@@ -334,6 +338,8 @@ class LogDirectory:
         log = self._new_log(topic, partition, topic_id)
         log.reconfigure(config)
         log.refuse_appends(self.writer.refusal(log))
+        if self._crashed:
+            log.recovered_end = 0  # its directory may have been lost before any checkpoint named it
         if self.offline:
             log.go_offline()
         self.logs[topic, partition] = log
@@ -347,7 +353,7 @@ class LogDirectory:
         pointed = self.checkpoints.recovery_points.get((topic, partition), 0) > 0
         self._forget((topic, partition))
         if not self.offline:
-            self._discard(log)
+            self._discard(log, pointed=pointed)
             self.erase_offsets(log, pointed=pointed)
 
     def keep_damaged_copy(self, log: PartitionLog) -> None:
@@ -502,11 +508,16 @@ class LogDirectory:
         """Put the cleaned segment whose files lie beside them in the place of `old`: see `replacing.py`."""
         Replacement(self._files, self._workers.files, self.removals, log, old).begin(done)
 
-    def _discard(self, log: PartitionLog) -> None:
+    def _discard(self, log: PartitionLog, *, pointed: bool = False) -> None:
         if self._files.exists(log.directory):
             target = f"{self.path}/{names.deleted_directory(log.topic, log.partition, self.random(16))}"
             self._files.rename(log.directory, target)
-            self.removals.tree(target, log.config.file_delete_delay_ms)
+            remove = partial(self.removals.tree, target, log.config.file_delete_delay_ms)
+            # While the disk has a recovery point, this directory tells a start that the log was deleted, not lost.
+            if pointed and not self.reserve.given_up:
+                self.checkpoints.when_saved(lambda _saved: remove())
+            else:
+                remove()
 
     def _new_log(self, topic: str, partition: int, topic_id: bytes) -> PartitionLog:
         log = PartitionLog(

@@ -29,6 +29,7 @@ SWAP_SUFFIX = ".swap"
 EPOCHS_FILE = "leader-epoch-checkpoint"
 PARTITION_FILE = "partition.metadata"
 VERSIONS_FILE = "moldau-versions"
+ORIGINAL_SUFFIX = ".original"  # a damaged segment as it was before recovery truncated it
 DAMAGE_FILE = "moldau-damaged"
 META_FILE = "meta.properties"
 RECOVERY_POINTS_FILE = "recovery-point-offset-checkpoint"
@@ -74,6 +75,11 @@ def deleted_directory(topic: str, partition: int, unique: bytes) -> str:
     """The name a partition's directory gets when it is deleted; `unique` is 16 random bytes."""
     suffix = f"-{partition}.{unique.hex()}{DELETE_SUFFIX}"
     return topic[: NAME_MAX - len(suffix)] + suffix
+
+
+def deleted_stem(topic: str, partition: int) -> str:
+    """What all names from `deleted_directory` for a partition have before their last dot."""
+    return deleted_directory(topic, partition, bytes(16)).rpartition(".")[0]
 
 
 def is_deleted_directory(name: str) -> bool:

@@ -129,6 +129,7 @@ class PartitionLog(StoredLog):
         "offline",
         "partition",
         "producers",
+        "recovered_end",
         "replicated_offset",
         "rolled",
         "snapshot_offsets",
@@ -170,6 +171,7 @@ class PartitionLog(StoredLog):
         self.append_time = NO_TIMESTAMP  # what LogAppendTime gave the last batch; -1 with CreateTime
         self.appended_batches = self.appended_bytes = 0  # what was written since it is open
         self.closed_in_order = False  # its files were whole and synced when it was loaded
+        self.recovered_end = -1  # where it ended after a crash, which may have taken more than its checkpoints show
         self.identified = False  # partition.metadata has the topic's id, if only in the cache
         self.unmade = False  # its file is to be made, though nothing is to be written into it yet
         self.in_flight: Run | None = None  # a run the write worker has

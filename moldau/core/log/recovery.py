@@ -23,7 +23,7 @@ from moldau.core.base.options import LONG_MAX
 from moldau.core.log import transactions
 from moldau.core.log.checkpoints import decode_epochs, decode_partition_metadata
 from moldau.core.log.cutting import segment_paths, unlink_all
-from moldau.core.log.damage import Kind, load_damage, missing
+from moldau.core.log.damage import Kind, keep_original, load_damage, missing
 from moldau.core.log.epochs import LeaderEpochs
 from moldau.core.log.headers import (
     BASE_OFFSET,
@@ -174,6 +174,7 @@ class Loader:
         """Compare the loaded log with what checkpoints and indexes say it held. Raises OSError."""
         log = self._log
         log.damage = load_damage(self._files, log.directory)
+        log.recovered_end = -1 if self._clean else log.end_offset
         if log.end_offset < self._synced:
             log.mark_missing(missing(Kind.TAIL, log.end_offset, self._synced))
         if expected_start < log.start_offset:
@@ -271,6 +272,7 @@ class Loader:
             if number > first:
                 # Compaction, which only touches what is settled, takes the last records of segments too.
                 if segment.base_offset < end or end < segment.base_offset > self._settled:
+                    self._keep_originals(segments[number:], end)
                     return end, self._cut(segments, number, f"it begins at {segment.base_offset}, not at {end}")
                 start = self._load_indexes(segment, self._point)
             scan = self._rebuild(segment, start, check=not (self._clean or self._own))
@@ -282,6 +284,7 @@ class Loader:
                 return self._scan(segments, first)
             following = segments[number + 1].base_offset if number < len(segments) - 1 else LONG_MAX
             if scan.problem is not None and not self._give_up_room(segment, scan, following):
+                self._keep_originals(segments[number:], end)
                 self._cut_segment(segment, scan)
                 return end, self._cut(segments, number + 1, "it stands behind a batch that is not whole")
             if number < len(segments) - 1:
@@ -417,6 +420,12 @@ class Loader:
         self._files.truncate(handle, scan.position)
         segment.size = scan.position
         return True
+
+    def _keep_originals(self, segments: list[Segment], end: int) -> None:
+        """Copy segments that are about to lose synced records. That is damage, not a torn write."""
+        if self._checks_losses and end < self._synced:
+            for segment in segments:
+                keep_original(self._files, segment.path())
 
     def _cut_segment(self, segment: Segment, scan: BatchScan) -> None:
         lost = segment.size - scan.position

@@ -112,6 +112,7 @@ class InSync:
         "partition_epoch",
         "pending",
         "replicas",
+        "successor",
     )
 
     def __init__(self, me: int, state: PartitionImage, epoch_start: int, now_ms: int, eligible: Eligible) -> None:
@@ -122,6 +123,7 @@ class InSync:
         self.leader_epoch = state.leader_epoch
         self.followers: dict[int, Progress] = {}
         self.pending: Change | None = None
+        self.successor = UNKNOWN  # the follower that is to lead instead: see `handover.py`
         self._take(state, now_ms)
 
     def _take(self, state: PartitionImage, now_ms: int) -> None:
@@ -187,14 +189,30 @@ class InSync:
 
     def expansion(self, high_watermark: int) -> Change | None:
         """The change that adds a follower which has caught up."""
-        if self.pending is not None:
+        if self.pending is not None or self.handing_over:
             return None
+        self.successor = UNKNOWN
         least = max(high_watermark, self.epoch_start)
         for id, progress in self.followers.items():
             if id not in self.isr and progress.end_offset >= least and self._may_join(id, progress):
                 self.maximal = frozenset((*self.isr, id))
                 return self._propose((*self.isr, id))
         return None
+
+    @property
+    def handing_over(self) -> bool:
+        """Whether a successor is in the ISR, or may be."""
+        return self.successor in self.maximal
+
+    def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> Change | None:
+        """The change that adds a follower with a longer log. Its end stays unknown, so nothing more is committed."""
+        if self.pending is not None or not self._eligible(id, broker_epoch):
+            return None
+        progress = self.followers[id] = Progress(now_ms)
+        progress.broker_epoch, progress.fetched_ms = broker_epoch, now_ms
+        self.successor = id
+        self.maximal = frozenset((*self.isr, id))
+        return self._propose((*self.isr, id))
 
     def without(self, id: int) -> Change | None:
         """The change that removes a follower which has lost what it had."""

@@ -204,6 +204,16 @@ class Partition(Replica):
             if change is not None:
                 overseer.propose(self, change)
 
+    def add_successor(self, follower: int, broker_epoch: int) -> bool:
+        """Ask for a follower with a longer log to be added to the ISR. False if that is not possible yet."""
+        in_sync, overseer = self.in_sync, self._overseer
+        if in_sync is None or overseer is None:
+            return False
+        change = in_sync.with_successor(follower, broker_epoch, overseer.now_ms)
+        if change is not None:
+            overseer.propose(self, change)
+        return change is not None
+
     def look_for_laggards(self) -> None:
         """Ask for followers that are behind for too long to be taken out of the in-sync replicas."""
         in_sync, overseer = self.in_sync, self._overseer

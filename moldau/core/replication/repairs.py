@@ -26,6 +26,7 @@ from moldau.core.replication.insync import LOST_DIRECTORY
 
 if TYPE_CHECKING:
     from moldau.core.log.directory import LogDirectory
+    from moldau.core.replication.partition import Partition
     from moldau.core.replication.replicas import Replicas
 
 log = logging.getLogger("moldau.replication")
@@ -48,6 +49,7 @@ class Repairs:
         self._assigning: dict[Key, bytes] = {}  # requested directories that the metadata does not show yet
         self._logged: dict[Key, Damage] = {}
         self.lost: set[Key] = set()  # replicas that the metadata has in the LOST directory
+        self.handovers: set[Key] = set()  # leaders that step down without a repair: see `handover.py`
 
     def problem(self, partition_log: PartitionLog) -> str | None:
         """Why a replica is not healthy, for `cluster health` and `doctor`."""
@@ -66,7 +68,7 @@ class Repairs:
         directories = self._replicas.directories
         keys = {(each.topic_id, each.partition) for each in directories.logs() if each.damage is not None}
         keys.update(self.lost, self._assigning, self._logged, *(each.damaged_copies for each in directories.online))
-        for key in sorted(keys):
+        for key in sorted(keys | self.handovers):
             self._step(image, key)
         peers = self._replicas.peers
         if self._assigning and peers is not None and now_ms >= self._send_at_ms:
@@ -94,9 +96,18 @@ class Repairs:
         elif damage is not None:
             if self._must_step_down(image, state, damage):
                 self._assign(key, LOST_DIRECTORY)
+        elif key in self.handovers:
+            self._step_handover(key, replicas.get(topic.name, index), state)
         elif replicas.node_id in state.isr and self._is_copying(key):
             log.info("%s-%d is repaired and in sync; its damaged files are removed", topic.name, index)
             self._forget(key)
+
+    def _step_handover(self, key: Key, partition: Partition | None, state: PartitionImage) -> None:
+        in_sync = None if partition is None else partition.in_sync
+        if in_sync is None or not in_sync.handing_over:
+            self.handovers.discard(key)
+        elif in_sync.successor in state.isr:
+            self._assign(key, LOST_DIRECTORY)  # the next step assigns it back, because there is no damage
 
     def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:
         follower = self._replicas.followed.get(key)
@@ -141,6 +152,7 @@ class Repairs:
 
     def _forget(self, key: Key) -> None:
         self.lost.discard(key)
+        self.handovers.discard(key)
         self._assigning.pop(key, None)
         self._logged.pop(key, None)
         for directory in self._replicas.directories.online:

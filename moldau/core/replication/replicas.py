@@ -20,6 +20,7 @@ from moldau.core.metadata.image import NO_LEADER, ResourceType
 from moldau.core.replication.conditional import ConditionalLog
 from moldau.core.replication.follower import Follower
 from moldau.core.replication.gate import Gates
+from moldau.core.replication.handover import is_successor
 from moldau.core.replication.hosted import Replica
 from moldau.core.replication.insync import LOST_DIRECTORY, InSync
 from moldau.core.replication.partition import Partition
@@ -121,6 +122,21 @@ class Replicas:
         partitions = self.by_id.get(topic)
         partition = partitions[index] if partitions is not None and 0 <= index < len(partitions) else None
         return partition or self.followed.get((topic, index))
+
+    def yields_to(self, partition: Partition, follower: int, broker_epoch: int, offset: int, last_epoch: int) -> bool:
+        """Whether a follower's fetch must be rejected because it should lead instead. Starts the handover."""
+        topic = None if self._image is None else self._image.topics_by_id.get(partition.topic_id)
+        if topic is None or not is_successor(
+            partition, topic.partitions[partition.index], follower, offset, last_epoch
+        ):
+            return False
+        if partition.add_successor(follower, broker_epoch):
+            log.warning(
+                "%s-%d ends at offset %d here and at %d on broker %d, which takes over as leader",
+                *(partition.topic, partition.index, partition.log.end_offset, offset, follower),
+            )
+            self.repairs.handovers.add((topic.id, partition.index))
+        return True
 
     def count_failure(self, code: int) -> None:
         """A batch was refused that has no partition here."""

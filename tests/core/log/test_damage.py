@@ -94,3 +94,24 @@ def test_log_repair_accepts_a_gap(tmp_path: Path) -> None:
 def test_an_unreadable_damage_file_still_means_damage(tmp_path: Path) -> None:
     (tmp_path / DAMAGE_FILE).write_bytes(b"\xff")
     assert load_damage(OsFiles(), str(tmp_path)) is not None
+
+
+@pytest.mark.parametrize("delay_ms", [0, 60_000])
+def test_a_deleted_partition_is_not_missing_after_a_crash(delay_ms: int) -> None:
+    rig, _, _ = stopped()
+    directory = rig.open()
+    rig.log().reconfigure(LogConfig(file_delete_delay_ms=delay_ms))
+    directory.delete_log("orders", 0)
+    assert rig.kill().vanished == {}
+
+
+def test_a_segment_that_recovery_truncates_below_the_recovery_point_is_kept() -> None:
+    rig, directory, bounds = stopped()
+    path = segment_paths(directory, bounds[-2])[0]
+    broken = rig.disk.read_file(path)[:-10]
+    rig.disk.write_file(path, broken)
+    for _ in range(2):
+        rig.open()
+        assert rig.log().end_offset == bounds[-1] - 1
+        assert rig.disk.read_file(f"{path}.original") == broken
+        rig.shut_down()

@@ -175,6 +175,7 @@ def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.Mo
     for seed in range(40):
         lose_leaders(seed)
     monkeypatch.setattr(Follower, "settled", property(count_unsynced))
+    monkeypatch.setattr("moldau.core.replication.replicas.is_successor", lambda *_: False)  # it would save the records
     with pytest.raises(AssertionError, match=LOSS):
         deque(map(lose_leaders, range(40)))
 

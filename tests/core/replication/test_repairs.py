@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.log import names
 from moldau.core.log.closing import remove_tree
 from moldau.core.log.cutting import segment_paths, unlink_all
 from moldau.core.protocol.batch import Record, build_batch
@@ -206,3 +207,30 @@ def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluste
     cluster.until(lambda: all(cluster.log(id).under_replicated for id in cluster.running()))
     cluster.start(away)
     cluster.until(lambda: not any(cluster.log(id).under_replicated for id in (1, 2, 3)))
+
+
+@pytest.mark.parametrize("loss", ["directory", "segment", "bytes", "nothing"])
+def test_a_leader_that_lost_its_tail_in_a_crash_hands_over(cluster: Cluster, loss: str) -> None:
+    id = cluster.state.leader
+    others = [each for each in (1, 2, 3) if each != id]
+    machines = cluster.world.machines
+    machines[others[0]].stop(power=False)
+    cluster.until(lambda: len(cluster.state.isr) == 2)
+    machines[others[1]].stop(power=False)
+    machines[id].stop(power=False)
+    disk = machines[id].disk
+    unlink_all(disk, [f"/data/{names.RECOVERY_POINTS_FILE}", f"/data/{names.WRITTEN_POINTS_FILE}"])
+    if loss == "bytes":
+        handle = disk.open_write(segment_paths(DIRECTORY, cluster.bases[-1])[0])
+        disk.truncate(handle, 100)
+        disk.close(handle)
+    elif loss != "nothing":
+        cluster.remove(id, -1 if loss == "segment" else None)
+    other = others[0]
+    machines[id].start()
+    machines[other].start()
+    cluster.until(lambda: len(cluster.running()) == 2)
+    cluster.world.run(3000)
+    assert cluster.log(other).end_offset == 30
+    cluster.start(others[1])
+    cluster.assert_repaired()

@@ -355,6 +355,12 @@ class Reading:
             known = part.current_leader_epoch == UNCHECKED
             return ErrorCode.NOT_LEADER_OR_FOLLOWER if known else ErrorCode.UNKNOWN_LEADER_EPOCH
         log, offset = partition.log, part.fetch_offset
+        if in_sync.handing_over:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if offset > log.end_offset and self.ctx.services.replicas.yields_to(
+            partition, self.follower, self.request.replica_state.replica_epoch, offset, part.last_fetched_epoch
+        ):
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if self.positions_count and log.start_offset <= offset <= log.written_offset:
             epoch, end_offset = part.last_fetched_epoch, offset
             if epoch >= 0:
