@@ -134,7 +134,10 @@ CASES: dict[str, Case] = {
     ),
     "MoldauStreamsDropsRecords": Case(
         *(10, {'moldau_streams_dropped_records{program="views",reason="late"}': "0+3x10"}),
-        {"none since": {'moldau_streams_dropped_records{program="views",reason="late"}': "3x10"}},
+        {
+            "none since": {'moldau_streams_dropped_records{program="views",reason="late"}': "3x10"},
+            "an inner join": {'moldau_streams_dropped_records{program="views",reason="unmatched"}': "0+3x10"},
+        },
     ),
 }
 
