@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -85,6 +86,38 @@ def test_a_process_with_thousands_of_open_files_reads_too(broker: InProcess) -> 
         reader = files.enter_context(BulkReader(connection(broker)))
         reader.seek({("orders", 0): 0})
         assert values(reader, 1) == [(0, "a")]
+
+
+def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InProcess) -> None:
+    make_topic(address(broker), "orders", 2)
+    quiet, blocked = ("orders", 0), ("orders", 1)
+    producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "open"})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce("orders", "not committed", partition=1)
+    assert producer.flush(30) == 0
+    with BulkReader(connection(broker)) as reader:
+
+        def read_until_empty() -> None:
+            for _ in range(200):
+                if quiet in reader.empty_at_ms:
+                    return
+                reader.read(0.5)
+
+        began_ms = time.time_ns() // 1_000_000
+        reader.seek({quiet: 0, blocked: 0})
+        read_until_empty()
+        assert set(reader.empty_at_ms) == {quiet}  # an open transaction is data that is still to come
+        assert began_ms <= reader.empty_at_ms[quiet] <= time.time_ns() // 1_000_000
+        produce(broker, "orders", ["a"])
+        assert values(reader, 1) == [(0, "a")]
+        assert reader.empty_at_ms == {}
+        for change in (lambda: reader.seek({quiet: 0}), lambda: reader.forget([quiet])):
+            read_until_empty()
+            assert quiet in reader.empty_at_ms
+            change()
+            assert reader.empty_at_ms == {}
+    producer.abort_transaction(30)
 
 
 def test_from_the_middle_of_a_batch(broker: InProcess) -> None:

@@ -14,6 +14,8 @@ import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, col, count, tumbling
 from moldau.streams.driver import Record
+from moldau.streams.snapshots import Extent, Snapshots
+from moldau.streams.stored import TIMES_KEY
 from tests.support.scale import amount
 
 NOW, SECOND, HOUR = 1_700_000_040_000, 1000, 3_600_000
@@ -171,8 +173,9 @@ def test_another_group_expression_stops_with_the_reset_hint() -> None:
         driver.restart()
 
 
+@pytest.mark.parametrize("start", ["changelog", "snapshot"])
 @pytest.mark.parametrize("path", ["moved", "by-key", "joined"])
-def test_state_of_e7dcdba1_continues(path: str) -> None:
+def test_state_of_e7dcdba1_continues(path: str, start: str, tmp_path: Path) -> None:
     """The sample holds what that version left after records at the seconds 0, 1 and 15."""
     sample = json.loads(Path(__file__).with_name("state_e7dcdba1.json").read_text())[path]
     driver = TestDriver(program(path))
@@ -181,6 +184,14 @@ def test_state_of_e7dcdba1_continues(path: str) -> None:
             driver._write(topic, *(None if each is None else bytes.fromhex(each) for each in record))
     for topic, (position, times) in sample["offsets"].items():
         driver._positions[topic, 0], driver._times[topic, 0] = position, times
+    if start == "snapshot":
+        place, changelog = ("test-t-changelog", 0), driver._log("test-t-changelog")[0]
+        (tmp_path / "test-t-changelog-0.snapshot").write_bytes(bytes.fromhex(sample["snapshot"]))
+        snapshots = Snapshots(str(tmp_path), 1000, now_ms=lambda: NOW)
+        saved = snapshots.find(place, Extent(b"i" * 16, 0, len(changelog)), driver._engine.shape(place[0]))
+        assert saved is not None
+        assert {each.key for each in changelog[saved.offset :]} <= {TIMES_KEY}  # so all rows come from the file
+        driver._saved[place] = saved
     driver.restart()
     for second in (2, 16, 60):
         driver.send("in", Event("a", PAST + second * SECOND), key="a")
