@@ -80,7 +80,7 @@ class Parts:
         self._times.tell(progress, now_ms)
 
     def _merged(self) -> pl.DataFrame:
-        if not self._separate:
+        if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
             with suppress(Exception):  # the table meets the error again, and finds the part at fault
                 return self.aggregator.merge(self._new)
         return pl.concat(self._new)

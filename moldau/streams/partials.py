@@ -32,6 +32,7 @@ PARTITION = "\0partition"
 OFFSET = "\0offset"
 PROVENANCE = (RECORDS, PARTITION, OFFSET)
 
+_HUGE_SUM = 1 << 56  # 128 of them overflow
 _NOTHING = np.empty(0, np.uint32)
 
 
@@ -66,6 +67,8 @@ class Aggregator:
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
         self.moving_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
         self._format = ValueFormat(what.of)
+        sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
+        self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
         exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
         self._fields = list(dict.fromkeys(field for expr in exprs for field in fields_of(expr)))
         # The aggregates read the value's fields, which a group's name may hide: group columns come under a prefix.
@@ -139,6 +142,11 @@ class Aggregator:
         if self.what.reduces:
             parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
         return Partials(parts, late, future, without_key)
+
+    def has_huge_sum(self, parts: pl.DataFrame) -> bool:
+        """Whether a part is likely to overflow the state. Its records then stay separate, so that they fail alone."""
+        sums = (parts[name].to_numpy() for name in self._integer_sums)
+        return any(each.max(initial=0) > _HUGE_SUM or each.min(initial=0) < -_HUGE_SUM for each in sums)
 
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
         """The columns that say of which group each row is."""

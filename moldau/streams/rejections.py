@@ -80,6 +80,11 @@ class Policy:
         """Write a record to the dead letters, if there are any, with the headers that Kafka Streams gives it."""
         if self.source.dead_letters is None:
             return
+        if self.source.dead_letters == self.source.topic:
+            raise TaskFailed(
+                f"{_where(record)}: {message}; its dead letter would be read again for ever, "
+                "so dead_letters= must name another topic than the stream's own"
+            )
         told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
         told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
         headers: Headers = [

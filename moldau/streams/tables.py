@@ -208,6 +208,8 @@ class Table:
         first = next(iter(values.values()))
         value = first if self.aggregator.what.reduces and isinstance(first, bytes) else msgspec.json.encode(values)
         key = key_of([part[name] for name in self.aggregator.group])
+        if not self.aggregator.what.reduces and isinstance(error, pl.exceptions.InvalidOperationError):
+            error = OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits")
         if part[RECORDS] > 1:
             error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r} from this offset on)",)
         self._policy.fail(Original(self._policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error)

@@ -103,7 +103,8 @@ class Flow:
     def _partial(self, aggregator: Aggregator, batch: Batch) -> Partials:
         """A reduce that raises is left to the table, which meets each record in its order and can name it."""
         if not aggregator.what.reduces:
-            return aggregator.partial(batch)
+            parts = aggregator.partial(batch)
+            return aggregator.partial(batch, separate=True) if aggregator.has_huge_sum(parts.frame) else parts
         if not self.policy.source.tolerant:
             with suppress(Exception):
                 return aggregator.partial(batch)

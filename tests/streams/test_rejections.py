@@ -72,6 +72,32 @@ def test_every_failure_of_one_record(case: str) -> None:
     assert (tolerant.read("out")[-1].json()["rowSize"], tolerant.dropped) == (4, {"broken": 1})
 
 
+@pytest.mark.parametrize("sign", [1, -1])
+@pytest.mark.parametrize("repartitioned", [False, True])
+def test_a_record_that_overflows_a_stored_sum_fails_alone(repartitioned: bool, sign: int) -> None:
+    app = App("test")
+    rows = app.stream("in", value=Row, dead_letters="dead")
+    (rows.group_by("at") if repartitioned else rows.group_by_key()).aggregate("t", total=sum("row_size")).to("out")
+    driver = TestDriver(app)
+    driver.send("in", Row(sign * 100), key="k")
+    for size in (1, (1 << 63) - 10, 2):
+        driver.put("in", Row(sign * size), key="k")
+    driver.run()
+    (headers,) = (dict(each.headers) for each in driver.read("dead"))
+    assert headers["__streams.errors.offset"] == "2"
+    assert headers["__streams.errors.message"] == "a sum of table t overflows 64 bits"
+    assert (driver.read("out")[-1].json()["total"], driver.dropped) == (sign * 103, {"broken": 1})
+
+
+def test_a_dead_letter_never_goes_back_into_its_own_stream() -> None:
+    app = App("test")
+    app.stream("in", value=Row, dead_letters="in").to("out")
+    driver = TestDriver(app)
+    driver.put("in", "not JSON")
+    with pytest.raises(TaskFailed, match=r"in-0, offset 0: .*must name another topic"):
+        driver._feed("in", 0, 0, driver.read("in"))  # once: `run` would never end without the check
+
+
 def test_a_record_counts_once_whatever_is_made_of_it() -> None:
     app = App("test")
     words = app.stream("in", value=str).flat_map(str.split, value=str).group_by("value")
