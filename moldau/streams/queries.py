@@ -230,8 +230,8 @@ def counted(engine: Callable[[], Engine | None], program: str) -> Metrics:
         for reason, number in ({} if found is None else dict(found.dropped)).items():
             yield Sample({"program": program, "reason": reason}, number)
 
-    metrics.gauge("moldau_streams_records", "Records that were processed since the session began.", fed)
-    metrics.gauge("moldau_streams_dropped_records", "Records that were not processed since the session began.", dropped)
+    metrics.gauge("moldau_streams_records", "Records that were processed since the process began.", fed)
+    metrics.gauge("moldau_streams_dropped_records", "Records that were not processed since the process began.", dropped)
     return metrics
 
 

@@ -16,7 +16,7 @@ import logging
 import random
 import sys
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -65,6 +65,7 @@ _STILL_S = 1.0  # what was written into a program's own topics comes back sooner
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
 _PIECE_S = 0.3  # what a piece should take where functions of users run: several times as long as a commit
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
+_SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
 _SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
 _ONCE_TRIES = 7  # in a row, some 12 seconds: who waits for the end wants to hear that there will be none
@@ -133,9 +134,14 @@ class Worker:
                     self._tracer,
                 )
                 session.once = self._once
+                if self._session is not None:
+                    session.inherit(self._session)
                 self._session = session
-                self.engine = Engine(self._plan, partitions, session.write, Clock(once=self._once), ids)
-                session.run(self.engine, self._plan.inputs, backoff.succeeded)
+                engine = Engine(self._plan, partitions, session.write, Clock(once=self._once), ids)
+                engine.fed.update(session.fed)
+                engine.dropped.update(session.dropped)
+                self.engine = engine
+                session.run(engine, self._plan.inputs, backoff.succeeded)
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
                 if self._refusals.news > news:
@@ -223,6 +229,14 @@ class Session:
         self._span: Span | None = None  # of what belongs to the next commit
         self.committed: dict[Partition, int] = {}  # where reading goes on, as of the last commit
         self.once = False  # end when nothing is left to do
+        # The engine's counters as of the last commit: the next session reads and counts later records again.
+        self.fed: Counter[str] = Counter()
+        self.dropped: Counter[str] = Counter()
+        self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
+
+    def inherit(self, earlier: Session) -> None:
+        """Take over what outlasts a failed session."""
+        self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
 
     @property
     def member(self) -> str:
@@ -357,6 +371,8 @@ class Session:
                 self._traced(value for each in part.records() for name, value in each.headers if name == HEADER)
             records = columns(part)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
+        if self._has_functions and part.position <= self.slow_until.get(place, -1):
+            size = 1  # the same piece again would time out again
         if size < len(records):
             records, self._rest = records.slice(0, size), records.slice(size, len(records))
             self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
@@ -367,7 +383,10 @@ class Session:
             self._engine.clock.now_ms = time.time_ns() // 1_000_000
             began_s = time.monotonic()
             self._engine.feed(*place, records)
-            fitting = int(len(records) * _PIECE_S / max(time.monotonic() - began_s, 1e-6))
+            took_s = max(time.monotonic() - began_s, 1e-6)
+            if took_s > _SLOW_PIECE_S:
+                self.slow_until[place] = max(int(records.offsets[-1]), self.slow_until.get(place, -1))
+            fitting = int(len(records) * _PIECE_S / took_s)
             self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
 
     def _commit(self) -> bool:
@@ -393,6 +412,7 @@ class Session:
         self._send_offsets(positions)
         self._producer.commit_transaction(_ANSWER_S)
         self.committed = reached
+        self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._in_transaction = False
         self._fed = False
         self._end_span(None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import queue
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
@@ -27,6 +28,7 @@ from moldau.client.time_limit import call_within
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import App, count, tumbling, worker
 from moldau.streams.engine import Engine, Logs
+from moldau.streams.errors import WriteFailed
 from moldau.streams.stored import marked_read
 from moldau.streams.worker import Worker, pieces
 from moldau.worker.stopping import Stopping
@@ -154,6 +156,48 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
         results.reader.close()
     assert next(stuck, None) is None
     assert sum(row["n"] for row in results.rows) == 2 * RECORDS
+
+
+def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pieces_fed: list[list[int]] = []
+    timed_out: list[int] = []
+    feed = Engine.feed
+
+    def suddenly_slow(engine: Engine, topic: str, partition: int, records: Any) -> None:
+        feed(engine, topic, partition, records)
+        pieces_fed.append(records.offsets.tolist())
+        if not timed_out and len(records) > 8:
+            timed_out.extend(pieces_fed[-1])
+            pieces_fed.clear()
+            time.sleep(0.1)
+
+    class Expiring(Producer):
+        def commit_transaction(self, *arguments: Any) -> None:
+            if timed_out and not pieces_fed:
+                raise WriteFailed("the transaction timed out")
+            super().commit_transaction(*arguments)
+
+    monkeypatch.setattr("confluent_kafka.Producer", Expiring)
+    monkeypatch.setattr(Engine, "feed", suddenly_slow)
+    monkeypatch.setattr(worker, "_SLOW_PIECE_S", 0.05)
+    monkeypatch.setattr(worker, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
+    app = App("test")
+    app.stream("words", value=str).map(str.upper, value=str).to("out")
+    with InProcess(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "words", 1)
+        make_topic(address, "out", 1)
+        producer = Producer({"bootstrap.servers": address, "linger.ms": 1000})
+        for number in range(60):
+            producer.produce("words", "word" if number % 2 else None)
+        assert producer.flush(30) == 0
+        running = Worker(app, Connection.build(address, ""), Stopping(), commit_interval_ms=0, once=True)
+        running.run()
+    assert pieces_fed[: len(timed_out)] == [[offset] for offset in timed_out] != []
+    assert running.engine is not None
+    assert (running.engine.fed, running.engine.dropped) == ({"words": 60}, {"null-value": 30})
 
 
 def joining() -> App:
