@@ -18,7 +18,8 @@ def may_need_decimals(content: bytes) -> bool:
     This is much faster than a call of `exact_number` for each number.
     """
     outline = content.translate(_DIGITS_AS_ZERO)
-    if b"0" * 16 in outline or b"0e000" in outline or b"0e-000" in outline:
+    # Most batches have no exponent at all, which one search shows.
+    if b"0" * 16 in outline or (b"0e" in outline and (b"0e000" in outline or b"0e-000" in outline)):
         return True
     return _TRAILING_ZERO.search(content) is not None
 
