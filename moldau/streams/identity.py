@@ -9,8 +9,10 @@ from __future__ import annotations
 import fcntl
 import logging
 import os
+import re
 import socket
 import uuid
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 
@@ -41,9 +43,7 @@ class Identity:
 
     def _claim(self, directory: str) -> None:
         state_dir.make(directory)
-        for slot in count():
-            # With the host's name, so that a copied directory does not give two machines one identity.
-            path = os.path.join(directory, f"{socket.gethostname()}-{slot}{state_dir.PROCESS}")
+        for path in _candidates(directory):
             handle = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
                 fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -85,3 +85,18 @@ class Identity:
                 os.unlink(self._path)
             os.close(self._handle)
             self._handle = None
+
+
+def _candidates(directory: str) -> Iterator[str]:
+    """The files to try. Existing ones come first, newest first: the group has probably dropped the older members."""
+    # With the host's name, so that a copied directory does not give two machines one identity.
+    host = socket.gethostname()
+    written: dict[str, int] = {}
+    for name in os.listdir(directory):
+        if re.fullmatch(rf"{re.escape(host)}-\d+{re.escape(state_dir.PROCESS)}", name):
+            with suppress(FileNotFoundError):  # its process has just ended
+                written[name] = os.stat(os.path.join(directory, name)).st_mtime_ns
+    for name in sorted(written, key=written.__getitem__, reverse=True):
+        yield os.path.join(directory, name)
+    for slot in count():
+        yield os.path.join(directory, f"{host}-{slot}{state_dir.PROCESS}")

@@ -7,6 +7,8 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from moldau.client.config import Connection
 from moldau.client.wire_admin import classic_members
 from moldau.streams.identity import Identity
@@ -18,6 +20,18 @@ def test_running_processes_have_identities_of_their_own(tmp_path: Path) -> None:
     with closing(Identity("app", str(tmp_path))) as first, closing(Identity("app", str(tmp_path))) as second:
         assert first.transactional_id != second.transactional_id
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("last", [0, 1])
+def test_of_several_killed_processes_the_last_one_to_join_is_replaced(tmp_path: Path, last: int) -> None:
+    killed = [Identity("app", str(tmp_path)) for _ in range(2)]
+    for each in killed:
+        assert each._handle is not None
+        os.close(each._handle)
+    os.utime(killed[1 - last]._path, (1000, 1000))
+    with closing(Identity("app", str(tmp_path))) as first, closing(Identity("app", str(tmp_path))) as second:
+        assert first.transactional_id == killed[last].transactional_id
+        assert second.transactional_id == killed[1 - last].transactional_id
 
 
 def test_a_killed_process_is_fenced_and_removed_from_its_group(tmp_path: Path) -> None:
