@@ -294,42 +294,30 @@ class SqlSink(SinkConnector):
     def _fitted(
         self, name: TableName, rows: Sequence[Mapping[str, Any]], keys: Sequence[str], records: Sequence[SinkRecord]
     ) -> Table:
-        """The table, with a column for each field. As one by one, the first record that can gives it its type."""
+        """The table, with a column for each field."""
         table = self._tables.get(name) or self._find(name)
         fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, rows)) for field in shape)
-        missing = {field for field in fields if table is None or table.column(field) is None}
-        if missing and not any(record.value_schema or record.key_schema for record in records):
-            # A field that is always null is missing in every batch: that must not cost the loop below.
-            missing = {field for field in missing if any(row.get(field) is not None for row in rows)}
-        for index, row in enumerate(rows):
-            if table is not None and not missing:
-                break
-            types = dict(_types(filter(missing.__contains__, row), row, records[index] if records else None))
+        missing = [field for field in fields if table is None or table.column(field) is None]
+        if table is None or missing:
+            types = dict(_types(missing, rows, records))
+            if table is None:
+                if not self.auto_create:
+                    raise UnusableTable(f"there is no table {name}: create it, or set auto.create=true")
+                if not types:
+                    raise ValueError(f"it has only nulls, which do not say what columns the table {name} needs")
+                self._has_altered = True
+                self._db.create(name, types, keys)
+            elif types:
+                if not self.auto_evolve:
+                    raise ValueError(
+                        f"the table {name} has no column {next(iter(types))}: add it, or set auto.evolve=true"
+                    )
+                self._has_altered = True
+                self._db.widen(name, types)
             if table is None or types:
-                table = self._extended(name, table is None, types, keys)
-                missing = {field for field in missing if table.column(field) is None}
-        assert table is not None
+                table = self._db.find(name)
+                assert table is not None
         self._tables[name] = table
-        return table
-
-    def _extended(
-        self, name: TableName, is_new: bool, types: Mapping[str, sa.types.TypeEngine[Any]], keys: Sequence[str]
-    ) -> Table:
-        """Create the table with these columns, or add them."""
-        if is_new:
-            if not self.auto_create:
-                raise UnusableTable(f"there is no table {name}: create it, or set auto.create=true")
-            if not types:
-                raise ValueError(f"it has only nulls, which do not say what columns the table {name} needs")
-            self._has_altered = True
-            self._db.create(name, types, keys)
-        else:
-            if not self.auto_evolve:
-                raise ValueError(f"the table {name} has no column {next(iter(types))}: add it, or set auto.evolve=true")
-            self._has_altered = True
-            self._db.widen(name, types)
-        table = self._db.find(name)
-        assert table is not None
         return table
 
     def _find(self, name: TableName) -> Table | None:
@@ -391,11 +379,12 @@ def _single(indexes: Iterable[int]) -> list[range]:
 
 
 def _types(
-    fields: Iterable[str], row: Mapping[str, Any], record: SinkRecord | None
+    fields: Iterable[str], rows: Sequence[Mapping[str, Any]], records: Sequence[SinkRecord]
 ) -> Iterable[tuple[str, sa.types.TypeEngine[Any]]]:
-    """The types of new columns, from schemas or values. A field that is null gets none yet."""
+    """The types of new columns, from schemas or values. A field that is null everywhere gets none yet."""
     for field in fields:
-        found = column_type(None if record is None else _schema(record, field), row[field])
+        schema = next(filter(None, (_schema(record, field) for record in records)), None)
+        found = column_type(schema, [row.get(field) for row in rows])
         if found is not None:
             yield field, found
 

@@ -19,7 +19,7 @@ import msgspec
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.json_numbers import non_finite_text
+from moldau.connect.json_numbers import NON_FINITE, non_finite_text
 from moldau.connect.records import Schema
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -298,17 +298,29 @@ _CONVERSIONS: dict[Kind, Callable[[Any], Any]] = {
 }
 
 
-def column_type(schema: Schema | None, value: Any) -> TypeEngine[Any] | None:
-    """The type of a new column for its first value; None for a null without a schema."""
+def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any] | None:
+    """The type of a new column for these values; None where all of them are None and nothing says more."""
     if schema is not None:
         return _BY_SCHEMA[schema.type]
-    if value is None:
+    present = [each for each in values if each is not None]
+    found = set(map(type, present))
+    if not found:
         return None
-    if type(value) is int and not -(2**63) <= value < 2**63:
-        return sa.Numeric()
-    if isinstance(value, Decimal):  # a JSON number such as 12.50
-        return sa.Double() if not value.is_finite() or is_nearest(float(value), value) else sa.Numeric()
-    return next((column for type_, column in _BY_VALUE if isinstance(value, type_)), sa.Text())
+    if found == {int}:
+        return sa.BigInteger() if all(-(2**63) <= each < 2**63 for each in present) else sa.Numeric()
+    if found != {str} and all(type(each) in (int, float, Decimal) or _is_non_finite(each) for each in present):
+        try:
+            convert(Kind.FLOAT, present)
+        except ValueError:
+            return sa.Numeric()
+        return sa.Double()
+    if len(found) > 1:
+        return sa.Text()
+    return next((column for type_, column in _BY_VALUE if issubclass(next(iter(found)), type_)), sa.Text())
+
+
+def _is_non_finite(value: Any) -> bool:
+    return isinstance(value, str) and value in NON_FINITE
 
 
 # In this order: a bool is an int, and a datetime a date.
@@ -318,6 +330,7 @@ _BY_VALUE: tuple[tuple[type, TypeEngine[Any]], ...] = (
     (float, sa.Double()),
     (str, sa.Text()),
     (bytes, sa.LargeBinary()),
+    (Decimal, sa.Numeric()),
     (datetime, sa.DateTime(timezone=True)),
     (date, sa.Date()),
     (time, sa.Time()),

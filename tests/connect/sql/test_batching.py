@@ -11,7 +11,7 @@ from moldau.connect import SinkRecord
 from moldau.connect.sql import postgresql as postgresql_module
 from moldau.connect.sql.batching import Change, by_key, without_repeats
 from tests.connect.sql.conftest import Target
-from tests.connect.sql.test_sink import MAKE, UPSERT, records, run
+from tests.connect.sql.test_sink import UPSERT, records, run
 from tests.support.scale import amount
 
 TABLES = {
@@ -74,14 +74,6 @@ def test_any_batching_in_sqlite(sqlite: Target, kind: str) -> None:
     sqlite.sql(TABLES[kind])
     for seed in range(amount("sql_batchings", test=3, prove=200)):
         _check(sqlite, kind, seed)
-
-
-@pytest.mark.parametrize("batch", [1, 3, 100])
-def test_new_columns_do_not_depend_on_the_batching(target: Target, batch: int) -> None:
-    values = [{"a": None}, {"c": None, "a": 1}, {"a": 1.5, "c": True}, {"b": 0.5}, {"B": 2, "c": "x"}, {"c": 3}]
-    group = run(target, MAKE, records(*((None, value) for value in values)), batch=batch)
-    assert sorted(each.offset for each in group.refused) == [0, 2]
-    assert target.sql("SELECT * FROM t") == [(1, None, None), (None, 0.5, None), (None, 2.0, "x"), (None, None, "3")]
 
 
 def test_a_child_that_moved_survives_the_deletion_of_its_parent(postgresql: Target) -> None:

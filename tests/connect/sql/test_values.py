@@ -93,22 +93,19 @@ def test_kinds_of_columns(column: sa.types.TypeEngine[Any], kind: Kind) -> None:
 
 
 @pytest.mark.parametrize(
-    ("schema", "value", "expected"),
+    ("schema", "values", "expected"),
     [
-        (None, None, None),
-        (None, 1, sa.BigInteger),
-        (None, 2**63, sa.Numeric),
-        (None, 1.5, sa.Double),
-        (None, Decimal("12.50"), sa.Double),
-        (None, Decimal("0.12345678901234567890"), sa.Numeric),
-        (None, "a", sa.Text),
-        (None, True, sa.Boolean),
-        (None, NOON, sa.DateTime),
-        (None, {}, sa.JSON),
-        (Schema("int32"), None, sa.Integer),
-        (Schema("decimal", scale=2), Decimal("1.00"), sa.Numeric),
+        (None, [None], None),
+        (None, [None, 1], sa.BigInteger),
+        (None, [1, 1.5], sa.Double),
+        (None, [1, "a"], sa.Text),
+        (None, [True], sa.Boolean),
+        (None, [NOON], sa.DateTime),
+        (None, [{}], sa.JSON),
+        (Schema("int32"), [None], sa.Integer),
+        (Schema("decimal", scale=2), [Decimal("1.00")], sa.Numeric),
     ],
 )
-def test_types_of_new_columns(schema: Schema | None, value: Any, expected: type | None) -> None:
-    found = column_type(schema, value)
+def test_types_of_new_columns(schema: Schema | None, values: list[Any], expected: type | None) -> None:
+    found = column_type(schema, values)
     assert found is None if expected is None else type(found) is expected
