@@ -6,7 +6,6 @@ Configurations that come by the REST API live as long as the process; positions 
 from __future__ import annotations
 
 import logging
-import random
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -180,7 +179,7 @@ class Worker:
 
     def _task(self, running: Running, index: int) -> Task:
         settings = self.settings
-        backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000, random.random)
+        backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
 
         def run(task: Task) -> None:
             # Anew each time: a provider may have another password by now.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 import re
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -211,7 +210,7 @@ class TopicLog:
     async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
         """Call until it is clear what became of it, or the connection's time is up."""
         deadline = time.monotonic() + self._connection.timeout_s
-        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, random.random)
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
             try:
                 return await call()

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -115,7 +114,7 @@ class Projection:
         # One thread: a connection to SQLite belongs to the one that opened it.
         with ThreadPoolExecutor(1, f"view-{self.name}") as thread:
             try:
-                backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, random.random)
+                backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
                 while True:
                     try:
                         await self._run(

@@ -9,7 +9,6 @@ While a registry of Confluent's works on the topic nobody takes office, and who 
 from __future__ import annotations
 
 import logging
-import random
 import threading
 import time
 from collections.abc import Callable
@@ -59,7 +58,7 @@ class Leadership:
         self._writer: Writer | None = None
         self._is_chosen = False
         self._stops = threading.Event()
-        self._backoff = Backoff(RETRY_S, RETRY_LONGEST_S, random.random)
+        self._backoff = Backoff(RETRY_S, RETRY_LONGEST_S)
         self._retry_at_s = 0.0
         self._thread = threading.Thread(target=self._run, name="leadership", daemon=True)
 

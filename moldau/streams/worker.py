@@ -13,7 +13,6 @@ committed.
 from __future__ import annotations
 
 import logging
-import random
 import sys
 import time
 from collections import Counter, deque
@@ -115,7 +114,7 @@ class Worker:
             self._run(identity)
 
     def _run(self, identity: Identity) -> None:
-        backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S, random.random)
+        backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
         while not self._stopping.asked:
             news = self._refusals.news
             try:

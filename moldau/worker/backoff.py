@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import Random
 
 _SPREAD = 0.2
+_JITTER = Random()  # not the global generator: retries in the background must not disturb a program that seeds it
 
 
 class Backoff:
     """The waits between the tries of one thing. `random` gives numbers from 0 to 1."""
 
-    def __init__(self, first_s: float, longest_s: float, random: Callable[[], float]) -> None:
+    def __init__(self, first_s: float, longest_s: float, random: Callable[[], float] = _JITTER.random) -> None:
         self._first_s = first_s
         self.longest_s = longest_s
         self._random = random
