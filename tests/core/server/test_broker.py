@@ -316,7 +316,8 @@ def test_a_long_poll_does_not_hold_up_the_stop(tmp_path: Path) -> None:
         broker.turns()
         assert broker.stop()
         (answer,) = wire.receive(asked, FetchResponse, 12).responses
-        assert (answer.partitions[0].error_code, len(answer.partitions[0].records)) == (0, 0)
+        (partition,) = answer.partitions
+        assert (partition.error_code, len(partition.records)) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 0)
         wire.receive(behind, ApiVersionsResponse, 3)
         assert wire.closed_by_broker()
 

@@ -66,6 +66,7 @@ def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> No
 
 def test_what_has_ended_is_forgotten_where_nobody_reads(tmp_path: Path) -> None:
     with InProcess(tmp_path) as broker, broker.connect() as wire:
+        broker.on_loop(lambda: setattr(broker.broker, "_housekeeping_due_ms", 1 << 62))  # only the test runs it
         topic, me = new_topic(wire), Producer(wire.call, "pay")
         me.begin()
         me.produce(topic, b"a", version=12)
