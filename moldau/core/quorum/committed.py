@@ -114,8 +114,9 @@ class CommittedOffset:
         if batch is None:
             return None
         base = RecordBatch(batch).base_offset
-        if base > own.start_offset:
-            return Anchor(LogEnd(own.leader_epochs.epoch_at(base - 1), base), bytes(batch))
+        epoch_before = own.leader_epochs.epoch_at(base - 1)  # unknown for batches that a snapshot has replaced
+        if base > own.start_offset and epoch_before >= 0:
+            return Anchor(LogEnd(epoch_before, base), bytes(batch))
         if base == 0:
             return Anchor(LogEnd(0, 0), bytes(batch))
         oldest = driver.oldest

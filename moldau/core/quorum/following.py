@@ -255,6 +255,8 @@ class Fetcher:
         driver = self._driver
         own = driver.log
         known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
+        if epoch > driver.log_end().epoch:  # a leader whose log is only a snapshot can name no older epoch
+            known, end = epoch, own.end_offset
         at = min(end, end_offset) if known == epoch or end < 0 else end
         if at < driver.committed.offset:
             driver.halt_diverged(driver.leader_id)
