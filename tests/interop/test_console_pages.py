@@ -56,7 +56,13 @@ VIEWS = {
     "/quotas": "quotas",
     "/audit": "audit",
 }
-NO_PAGES = {"/overview/chart", "/groups/chart", "/topics/{topic}/stream", "/topics/{topic}/export"}
+NO_PAGES = {
+    "/overview/chart",
+    "/groups/chart",
+    "/topics/{topic}/stream",
+    "/topics/{topic}/export",
+    "/topics/{topic}/download",
+}
 
 
 class World:
