@@ -82,8 +82,9 @@ class LogDirectories:
         In a directory that is offline the log is offline too.
         """
         place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place()
-        former = self._left.pop((topic, partition), place)
-        if former is not place:  # else a power loss could bring the old one back beside the new one
+        former = self._left.pop((topic, partition), None)
+        # Else a power loss could bring the old log back beside the new one, which may also move before its first write.
+        if former is not None and len(self.all) > 1:
             self._sync(former)
         log = place.create_log(topic, partition, topic_id, config)
         if self.moves is not None:
