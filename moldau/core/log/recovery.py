@@ -122,7 +122,7 @@ class Loader:
             handle = self._files.open_read(segment.path())
             segment.size = self._files.size(handle)
             self._files.close(handle)
-            segment.durable = True
+            segment.durable = segment.size > 0  # an empty file was never synced, nor was its directory
         segments = self._drop_below_start(segments)
         if not segments:
             segments = [Segment(self._files, log.directory, self._start_offset or 0)]
