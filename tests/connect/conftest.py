@@ -20,13 +20,18 @@ def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 
-@pytest.fixture
-def rig(tmp_path: Path, connection: Connection) -> Iterator[Rig]:
-    make_topic(connection.bootstrap, "lines", 1)
-    yield Rig(tmp_path, connection)
-    cluster = Cluster(connection)
+def delete_topics(cluster: Cluster) -> None:
     for topic in cluster.topics():
         if not topic.name.startswith("__"):
             cluster.delete_topic(topic.name)
+
+
+@pytest.fixture
+def rig(tmp_path: Path, connection: Connection) -> Iterator[Rig]:
+    cluster = Cluster(connection)
+    delete_topics(cluster)  # a client that outlived its test may have created a topic again
+    make_topic(connection.bootstrap, "lines", 1)
+    yield Rig(tmp_path, connection)
+    delete_topics(cluster)
     for group in cluster.groups():
         cluster.delete_group(group.name)
