@@ -33,7 +33,7 @@ REVISION = "moldau.revision"
 
 
 class Engine:
-    """See the module. `partitions`: how many each topic of the plan has. The caller keeps `clock` current."""
+    """Runs all tasks. `partitions`: how many each topic of the plan has. The caller keeps `clock` current."""
 
     def __init__(
         self,

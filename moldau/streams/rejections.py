@@ -23,7 +23,7 @@ EXPIRED = "expired"
 FUTURE = "future"
 BROKEN = "broken"
 
-_HINT = '; errors="skip" passes over such records, dead_letters="TOPIC" keeps them'
+_HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
 _MESSAGE_MAX = 2000  # characters in a header
 
 T = TypeVar("T")

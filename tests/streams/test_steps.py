@@ -60,7 +60,7 @@ def test_values_that_cannot_be_decoded() -> None:
             found.put("rows", value)
         return found
 
-    with pytest.raises(TaskFailed, match=r'rows-0, offset 1: .*errors="skip" passes over'):
+    with pytest.raises(TaskFailed, match=r'rows-0, offset 1: .*errors="skip" skips'):
         driver("stop").run()
     skipping = driver("skip")
     skipping.run()

@@ -18,7 +18,7 @@ Rows = Sequence[Sequence[Any]]
 
 
 class Ahead:
-    """See the module. `batch`: how many rows are taken at once.
+    """Rows read ahead. `batch`: how many rows are taken at once.
 
     `together`: rows that end with so many equal values are taken together.
     """
