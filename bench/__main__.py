@@ -15,6 +15,7 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException
 
+from bench import jit
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
@@ -144,10 +145,14 @@ def started(names: Sequence[str], directory: Path) -> list[Side]:
 
 def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None) -> list[Rounds]:
     """Warm up every side on this row, then A B A B ..."""
-    rounds = {figure: Rounds(figure) for figure in row.figures}
+    rounds = {figure: Rounds(figure, row=row.name) for figure in row.figures}
     for side in sides:
         say(f"{row.name}: warming up {side.name}")
         row.warm_up(side, scale)
+        # The time of a failover is made of time-outs, and each round restarts a JVM.
+        if not isinstance(row, Failover) and (cores := warm_up_jvms(row, side, scale)) is not None:
+            for each in rounds.values():
+                each.jit_cores = cores
     for number in range(scale.rounds):
         for side in sides:
             if filler is not None and not isinstance(row, Failover):  # which writes next to nothing
@@ -159,6 +164,17 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
             figures = ", ".join(f"{value:,.4g} {figure.unit}" for figure, value in got.values.items())
             say(f"{row.name}: round {number + 1}/{scale.rounds} {side.name}: {figures}")
     return list(rounds.values())
+
+
+def warm_up_jvms(row: Row, side: Side, scale: Scale) -> float | None:
+    """Run unmeasured rounds until the side's JVMs are warm. Returns the cores that their compilers still used."""
+    pids = side.jvm_pids()
+    if not pids or not scale.warm_jvm:
+        return None
+    # Rounds name their topics by their number, so these numbers follow those of the measured rounds.
+    cores = jit.warm_up(pids, lambda number: row.measure(side, scale, scale.rounds + number))
+    say(f"{row.name}: the compilers of {side.name} use {cores:.3f} cores")
+    return cores
 
 
 def say(text: str) -> None:

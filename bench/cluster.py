@@ -66,6 +66,9 @@ class ClusterSide(Side):
     def _cpu_seconds(self) -> dict[int, float]:
         return {node.pid: node.cpu_seconds() for node in self.cluster.running.values()}
 
+    def jvm_pids(self) -> list[int]:
+        return [node.pid for node in self.cluster.running.values() if isinstance(node, ApacheKafka)]
+
     def memory_bytes(self) -> int:
         return sum(node.rss_bytes() for node in self.cluster.running.values())
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import date
 from enum import Enum
 from pathlib import Path
 from statistics import median
@@ -44,6 +45,8 @@ class Rounds:
     peer: list[float] = field(default_factory=list)
     moldau_cores: list[float] = field(default_factory=list)
     peer_cores: list[float] = field(default_factory=list)
+    row: str = ""
+    jit_cores: float | None = None  # what the compilers of the peer's JVMs used at the end of the warm-up
 
     @property
     def ratio(self) -> float | None:
@@ -75,6 +78,10 @@ class Rounds:
         ratio = self.ratio
         return {
             "name": self.figure.name,
+            "row": self.row,
+            "date": date.today().isoformat(),
+            "rounds": max(len(self.moldau), len(self.peer)),
+            "jit_cores": None if self.jit_cores is None else rounded(self.jit_cores),
             "unit": self.figure.unit,
             "mode": self.figure.mode,
             "against": self.figure.against,

@@ -13,7 +13,7 @@ from bench.figures import Better, Figure
 from bench.sides import PARTITIONS, PLAINTEXT, Side, Usage, librdkafka, produce_bulk, run_program
 
 GB = 1e9
-WARM_UPS = 3  # of bulk produce: a JVM still compiles during its first gigabytes, and has less left for the client
+WARM_UPS = 1  # unmeasured rounds of bulk produce on each side; a JVM gets more (`bench.jit`)
 BATCH_BYTES = 1_000_000  # in one record: what a batch of many costs the broker is in the rows of librdkafka
 
 
@@ -22,14 +22,15 @@ class Scale:
     """How long and how much; `quick` is for trying the harness, its figures mean little."""
 
     rounds: int = 5
-    seconds: float = 4.0
-    warm_up_seconds: float = 6.0
+    seconds: float = 2.0
+    warm_up_seconds: float = 2.0
     bulk_bytes: int = 1_000_000_000
     idle_seconds: float = 3.0
+    warm_jvm: bool = True
 
     @classmethod
     def quick(cls) -> Scale:
-        return cls(rounds=2, seconds=1.0, warm_up_seconds=1.5, bulk_bytes=100_000_000, idle_seconds=0.5)
+        return cls(rounds=2, seconds=1.0, warm_up_seconds=1.5, bulk_bytes=100_000_000, idle_seconds=0.5, warm_jvm=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -103,6 +103,10 @@ class Side:
         yield used
         used.seconds, used.cpu_seconds = time.monotonic() - start, self.broker.cpu_seconds() - cpu
 
+    def jvm_pids(self) -> list[int]:
+        """The running JVMs of this side."""
+        return [self.broker.pid] if isinstance(self.broker, ApacheKafka) and self.broker.running else []
+
     def memory_bytes(self) -> int:
         """Resident memory now."""
         return self.broker.rss_bytes()
