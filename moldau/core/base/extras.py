@@ -1,0 +1,28 @@
+"""The pip command that error messages suggest when an optional dependency is missing."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+
+_EXTRA = re.compile(r"""extra\s*==\s*["']([^"']+)["']""")
+
+
+def install_command(extra: str) -> str:
+    """A command that installs the packages of `extra` into the running interpreter's environment.
+
+    It names the packages, not Moldau: Moldau is on no package index, where its name could belong to someone else.
+    """
+    from importlib import metadata  # slow to import, and only needed for an error
+
+    try:
+        declared = metadata.requires("moldau") or []
+    except metadata.PackageNotFoundError:
+        declared = []
+    split = (requirement.partition(";") for requirement in declared)
+    packages = [package.strip() for package, _, marker in split if extra in _EXTRA.findall(marker)]
+    pip = [sys.executable, "-m", "pip", "install"]
+    if not packages:
+        return f"{shlex.join([*pip, f'.[{extra}]'])} (in a checkout of Moldau)"
+    return shlex.join([*pip, *packages])
