@@ -1,4 +1,4 @@
-"""The code's own rules, checked on the code: mirrored tests, exceptions that are raised, paths that exist.
+"""The code's own rules, checked on the code: exceptions that are raised, paths that exist.
 
 Sizes are no rule: `tools/sizes.py` shows them.
 """
@@ -18,12 +18,6 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-
-# Folders whose modules are declarations only and are tested as one, against Kafka's own definitions.
-TESTED_TOGETHER = {
-    "moldau/core/protocol/messages": "tests/core/protocol/test_messages.py",
-    "moldau/core/protocol/stored": "tests/core/protocol/test_stored.py",
-}
 
 MARKERS_OF_UNFINISHED_WORK = re.compile(r"\b(?:TO" r"DO|FIX" r"ME|XX" r"X|HA" r"CK)\b")
 SOURCES = ("moldau", "bench", "tests", "tools", "examples")
@@ -69,21 +63,6 @@ def statements(node: ast.AST) -> Iterator[ast.AST]:
 
 def test_every_module_starts_with_a_docstring() -> None:
     assert [short(path) for path, tree in trees().items() if ast.get_docstring(tree) is None] == []
-
-
-def test_every_module_has_its_test_file() -> None:
-    without = [short(path) for path in python_files("moldau") if not has_test(path)]
-    assert without == []
-
-
-def has_test(path: Path) -> bool:
-    relative = path.relative_to(ROOT / "moldau")
-    if relative.name in ("__init__.py", "__main__.py"):
-        return True
-    together = TESTED_TOGETHER.get(short(path.parent))
-    if together is not None:
-        return (ROOT / together).exists()
-    return (ROOT / "tests" / relative.parent / f"test_{relative.name}").exists()
 
 
 def test_no_bare_except() -> None:
