@@ -155,7 +155,8 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
                 each.jit_cores = cores
     for number in range(scale.rounds):
         for side in sides:
-            if filler is not None and not isinstance(row, Failover):  # which writes next to nothing
+            # Other rows write too little to need it, and filling disturbs the round that follows.
+            if filler is not None and any(figure.unit == "MB/s" for figure in row.figures):
                 filler.fill()
             got = row.measure(side, scale, number)
             for figure, value in got.values.items():
