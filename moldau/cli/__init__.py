@@ -1,1 +1,1 @@
-"""The command line: what a person types. It holds no Kafka logic; it reaches a broker only over the wire."""
+"""The `moldau` command line. It holds no Kafka logic and reaches a running broker through the Kafka protocol."""

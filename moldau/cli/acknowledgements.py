@@ -1,4 +1,4 @@
-"""Waiting for a cluster to acknowledge records: for how long, and what is found out meanwhile."""
+"""Detects that a producer's records are no longer acknowledged, and finds the cause."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.trouble_watch import TroubleWatch
 
-# After so long without any the cluster is asked for the cause: of a full disk librdkafka reports no error.
+# Diagnose the cluster after this long without an acknowledgement: librdkafka reports no error for a full disk.
 _LOOK_S = 3.0
 
 
 class Acknowledgements:
-    """Whether they still come. Raises the cause, such as a full disk, when they cannot."""
+    """Watches a producer's acknowledgements. Raises the cause, such as a full disk, when they stop."""
 
     def __init__(self, trouble: TroubleWatch, timeout_s: float, now_s: Callable[[], float] = time.monotonic) -> None:
         self._trouble = trouble
@@ -24,9 +24,9 @@ class Acknowledgements:
         self._last_s = self._looked_s = now_s()
 
     def check(self, sent: int, missing: int, *, waiting: bool) -> None:
-        """Call it a few times a second with what was sent so far and what is not acknowledged of it.
+        """Call this a few times a second with the numbers of sent and of unacknowledged records.
 
-        `waiting`: nothing else can go on. Then the wait ends with KafkaException after `timeout_s` without any.
+        `waiting` means that the caller is blocked. Then `timeout_s` without an acknowledgement raises KafkaException.
         """
         self._trouble.check()
         now_s = self._now_s()

@@ -1,4 +1,4 @@
-"""`moldau acl`: who may do what. Entries are sentences (`moldau.security.acl_text`); asked by `moldau.client.acls`."""
+"""`moldau acl`: manage ACLs. The text form of an entry is defined in `moldau.security.acl_text`."""
 
 from __future__ import annotations
 
@@ -21,30 +21,29 @@ from moldau.security.acl_text import KINDS, OPERATIONS, NotAnEntry, sentence, va
 
 C = TypeVar("C", bound=Callable[..., Any])
 
-ENTRIES_PER_REQUEST = 1000  # entries in one request
+ENTRIES_PER_REQUEST = 1000
 COLUMNS = ("permission", "principal", "host", "operation", "resource", "pattern", "name")
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def acl() -> None:
-    """List, create, delete, explain and keep access control entries."""
+    """List, create, delete, explain, import and export ACLs."""
 
 
 def filter_options(command: C) -> C:
-    """The options that say which entries are meant."""
+    """The options that select ACLs."""
     for name, text in (
-        ("--operation", "Entries for this operation."),
-        ("--host", "Entries for this address."),
-        ("--principal", "Entries for this principal, as User:alice."),
-        ("--name", "Entries for the resource of this name."),
-        ("--resource", f"Entries for this kind of resource: {', '.join(map(word, KINDS))}."),
+        ("--operation", "Only ACLs for this operation."),
+        ("--host", "Only ACLs for this client address."),
+        ("--principal", "Only ACLs for this principal, such as User:alice."),
+        ("--name", "Only ACLs for this resource name."),
+        ("--resource", f"Only ACLs for this resource type: {', '.join(map(word, KINDS))}."),
     ):
         command = click.option(name, metavar=name[2:].upper(), help=text)(command)
-    return click.option("--match", is_flag=True, help="With --name: prefixes of it and * too.")(command)
+    return click.option("--match", is_flag=True, help="With --name: include matching prefixed and * ACLs.")(command)
 
 
 def _filter(options: dict[str, Any]) -> AclFilter:
-    """What `which` was given."""
     try:
         kind = Resource.ANY if options["resource"] is None else value_of(options["resource"], KINDS, "kind of resource")
         asked = options["operation"]
@@ -61,7 +60,7 @@ def _filter(options: dict[str, Any]) -> AclFilter:
 @connection_options
 @output_option
 def list_acls(connection: Connection, output: str, **options: Any) -> None:
-    """List entries.
+    """List ACLs.
 
     \b
     Example:
@@ -88,7 +87,7 @@ def _row(each: AclBinding) -> dict[str, str]:
 @client_overrides
 @connection_options
 def create(connection: Connection, words: tuple[str, ...]) -> None:
-    """Create an entry for each of the operations.
+    """Create one ACL for each of the given operations.
 
     \b
     Examples:
@@ -108,12 +107,12 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
 @filter_options
 @client_overrides
 @connection_options
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 def delete(connection: Connection, yes: bool, **options: Any) -> None:
-    """Delete entries: those that `list` shows for the same options."""
+    """Delete the ACLs that `list` shows for the same options."""
     meant = _filter(options)
     if meant == AclFilter():
-        raise CliError("which entries? Give --principal, --resource, --name, --host or --operation", code=Exit.USAGE)
+        raise CliError("select the ACLs with --principal, --resource, --name, --host or --operation", code=Exit.USAGE)
     found = acls(connection, meant)
     for each in found:
         message(f"- {sentence(each)}")
@@ -128,12 +127,14 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
 @click.argument("operation")
 @click.argument("kind")
 @click.argument("name", default=CLUSTER_NAME)
-@click.option("--host", default="127.0.0.1", show_default=True, help="Where the principal would come from.")
+@click.option("--host", default="127.0.0.1", show_default=True, help="The client's address.")
 @client_overrides
 @connection_options
 @output_option
 def explain(connection: Connection, output: str, host: str, **asked: str) -> int:
-    """Say whether a principal may do something, and by which entry. Exits with 4 where it may not.
+    """Show whether an operation is allowed, and by which ACL.
+
+    KIND is the resource type. Exits with 4 if the operation is denied.
 
     \b
     Example:
@@ -149,9 +150,9 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
     found = settings.authorizer(about).explain(asked["principal"], host, operation, kind, asked["name"])
     rule = None if found.acl is None else sentence(found.acl)
     if not found.allowed and settings.super_users is None:
-        message("the broker does not tell its super.users: they may do everything")
+        message("the broker does not report super.users; super users are allowed every operation")
     if not about and settings.allow_without_acl is None:
-        message("the broker does not tell allow.everyone.if.no.acl.found")
+        message("the broker does not report allow.everyone.if.no.acl.found")
     row = {"allowed": found.allowed, "why": found.why, "entry": rule}
     emit_object(output, row, lambda: [f"{'yes' if found.allowed else 'no'}: {found.why}{f': {rule}' if rule else ''}"])
     return Exit.OK if found.allowed else Exit.DENIED
@@ -162,19 +163,22 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
 @client_overrides
 @connection_options
 def export(connection: Connection, **options: Any) -> None:
-    """Write entries as lines that `import` takes, the same entries always in the same order."""
+    """Print ACLs in a stable order, as input for `import`."""
     click.echo(acl_text.text(acls(connection, _filter(options))), nl=False)
 
 
 @acl.command("import")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
-@click.option("--exact", is_flag=True, help="Delete every entry that is not in the file.")
+@click.option("--exact", is_flag=True, help="Delete every ACL that is not in the file.")
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask before deleting.")
 @client_overrides
 @connection_options
 def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool, yes: bool) -> None:
-    """Create the entries of a file that are not there yet, and show them; - is standard input."""
+    """Create the ACLs in FILE that do not exist yet.
+
+    Prints the changes. Use - for standard input.
+    """
     try:
         content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
         wanted = set(acl_text.parse(decode_text(content, file)))
@@ -186,11 +190,11 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
         for each in changed:
             click.echo(f"{sign} {sentence(each)}")
     if dry_run:
-        message(f"{len(added)} to create, {len(removed)} to delete, {len(wanted & existing)} there already")
+        message(f"{len(added)} to create, {len(removed)} to delete, {len(wanted & existing)} unchanged")
         return
     if removed:
         confirm(f"Delete {len(removed)} entries?", yes=yes)
-    for chunk in _chunks(added):  # first, so that nobody loses for a moment what stays theirs
+    for chunk in _chunks(added):  # create first, so that no principal briefly loses access that it should keep
         create_acls(connection, chunk)
     for chunk in _chunks(removed):
         delete_acls(connection, [_filter_for(each) for each in chunk])
@@ -203,7 +207,3 @@ def _chunks(every: Sequence[AclBinding]) -> list[Sequence[AclBinding]]:
 
 def _filter_for(each: AclBinding) -> AclFilter:
     return AclFilter(*each)
-
-
-# Its older name, for programs that use it.
-which = filter_options

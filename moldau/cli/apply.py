@@ -1,4 +1,4 @@
-"""`moldau apply`, `diff` and `export`: a cluster as files describe it. The work is `moldau.client.declared`'s."""
+"""`moldau apply`, `diff` and `export`: declarative cluster configuration, on top of `moldau.client.declared`."""
 
 from __future__ import annotations
 
@@ -30,33 +30,33 @@ SECTIONS = {
     "quotas": (QUOTA,),
     "connectors": (CONNECTOR,),
 }
-_HELP = {"help_option_names": ["-h", "--help"]}
 
 
 def connect_option(command: C) -> C:
-    return click.option("--connect", metavar="URL", help="The REST API of the connectors' worker.")(command)
+    return click.option("--connect", metavar="URL", help="The REST API of the Connect worker.")(command)
 
 
 def files_options(command: C) -> C:
-    """What `apply` and `diff` share."""
+    """The options of both `apply` and `diff`."""
     for decorate in (
         client_overrides,
         connect_option,
-        click.option("--new-passwords", is_flag=True, help="Set the passwords of users who are there already, too."),
+        click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users."),
         click.option(
-            "--set", "own", metavar="NAME", default="default", help="Which files belong together.", show_default=True
+            "--set",
+            "own",
+            metavar="NAME",
+            default="default",
+            help="A name for this set of files; see --prune.",
+            show_default=True,
         ),
-        click.option(
-            "--prune", is_flag=True, help="Take away what an earlier apply of the same set made, and no file has."
-        ),
-        click.option(
-            "--replicas-max", type=click.IntRange(min=1), metavar="N", help="For a smaller cluster: at most N replicas."
-        ),
+        click.option("--prune", is_flag=True, help="Delete what this --set created earlier and no file declares now."),
+        click.option("--replicas-max", type=click.IntRange(min=1), metavar="N", help="Cap replication factors at N."),
         click.option(
             "--strimzi-cluster",
             metavar="NAME",
             default="",
-            help="Take only Strimzi's resources with this cluster's label.",
+            help="Only use Strimzi resources that have this cluster label.",
         ),
         click.option(
             "-f",
@@ -65,7 +65,7 @@ def files_options(command: C) -> C:
             multiple=True,
             required=True,
             type=click.Path(exists=True, allow_dash=True),
-            help="A file, a folder, or - for standard input; may be repeated.",
+            help="A file, a directory, or - for standard input; may be repeated.",
         ),
     ):
         command = decorate(command)
@@ -78,15 +78,16 @@ class _Compared(NamedTuple):
     applier: Applier
 
 
-@click.command(context_settings=_HELP)
+@click.command()
 @files_options
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> None:
-    """Make a cluster as files describe it: topics, users, ACLs, quotas and connectors. Shows what changes, then asks.
+    """Create and update topics, users, ACLs, quotas and connectors from files.
 
-    Files are YAML, JSON or TOML, also Strimzi's KafkaTopic, KafkaUser and KafkaConnector.
+    Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
+    KafkaUser and KafkaConnector resources.
 
     \b
     Examples:
@@ -104,7 +105,7 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
     if dry_run:
         message(f"{_counted(changes)}; nothing was changed")
         return
-    confirm(f"{_counted(changes)}. Go on?", yes=yes)
+    confirm(f"{_counted(changes)}. Continue?", yes=yes)
     done: list[Change] = []
     try:
         compared.applier.apply(changes, done.append)
@@ -112,37 +113,37 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
         message(f"{len(done)} of {len(changes)} changes made")
 
 
-@click.command(context_settings=_HELP)
+@click.command()
 @files_options
 @connection_options
 def diff(connection: Connection, **options: Any) -> int:
-    """Show what `apply` would change. Exits 6 when there is something."""
+    """Show what `apply` would change. Exits with 6 if there are changes."""
     compared = _compare(connection, **options)
     _show(compared)
     return Exit.CHECK_FAILED if compared.plan.changes else Exit.OK
 
 
-@click.command(context_settings=_HELP)
+@click.command()
 @click.argument("sections", nargs=-1, type=click.Choice(list(SECTIONS)), metavar="[SECTION]...")
 @click.option("--format", "form", type=click.Choice(FORMATS), default="toml", show_default=True)
 @client_overrides
 @connect_option
 @connection_options
 def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
-    """Write what a cluster has as a file that `apply` takes. It holds no passwords.
+    """Print a cluster's configuration as input for `apply`, without passwords.
 
-    SECTION: topics, users, acls, quotas, connectors; all without one.
+    SECTION is topics, users, acls, quotas or connectors. The default is all of them.
 
     \b
     Example:
       moldau export topics acls > cluster.toml
     """
     if "connectors" in sections and connect is None:
-        raise CliError("which connectors? --connect URL names their worker", code=Exit.USAGE)
+        raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
     found, _ = existing(connection, Cluster(connection), kinds, ConnectClient(connect) if connect else None)
     click.echo(written(found, form), nl=False)
-    message("no passwords are in it")
+    message("passwords are not exported")
 
 
 def _compare(
@@ -163,8 +164,8 @@ def _compare(
         message(note)
     if prune and wanted.empty:
         raise CliError(
-            f"{wanted.empty[0]} is empty: --prune would delete what it had",
-            hint="delete the file if that is meant, or write {} (YAML, JSON) or topics = {} (TOML) into it",
+            f"{wanted.empty[0]} is empty: --prune would delete everything it declared",
+            hint="if that is intended, delete the file, or write {} (YAML, JSON) or topics = {} (TOML) into it",
         )
     cluster = Cluster(connection)
     ledger = Ledger(connection, cluster, own)
@@ -172,7 +173,9 @@ def _compare(
         ledger.load()
     kinds = {key.kind for key in wanted.items}
     if CONNECTOR in kinds and connect is None:
-        raise CliError("the files have connectors: --connect URL names the REST API of their worker", code=Exit.USAGE)
+        raise CliError(
+            "the files declare connectors: pass --connect URL, the REST API of their worker", code=Exit.USAGE
+        )
     client = ConnectClient(connect) if connect else None
     if prune:
         kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
@@ -187,10 +190,10 @@ def _compare(
 
 
 def _is_ours(key: Key, made: dict[Key, str], ids: dict[str, str]) -> bool:
-    """A topic that was deleted and made anew is another one, and so are its settings."""
+    """Whether this set created the item. A recreated topic has a new id, so neither it nor its configs count."""
     if key.kind not in (TOPIC, SETTING):
         return True
-    id = made[key] or made.get(Key(TOPIC, key.name), "")  # earlier releases noted the id for the topic only
+    id = made[key] or made.get(Key(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
     return ids.get(key.name) == id or (not id and key.kind == SETTING)
 
 

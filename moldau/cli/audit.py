@@ -1,4 +1,4 @@
-"""`moldau audit`: whether an audit log is what its broker wrote. Never here: the check itself."""
+"""`moldau audit`: verify that an audit log was not modified."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from moldau.security.audit.verifying import Head, verify
 HASH_DIGITS = 64
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def audit() -> None:
-    """Check an audit log."""
+    """Verify an audit log."""
 
 
 class KnownHead(click.ParamType):
@@ -39,13 +39,16 @@ class KnownHead(click.ParamType):
 
 @audit.command("verify")
 @click.argument("paths", metavar="DIRECTORY|FILE...", nargs=-1, required=True, type=click.Path(allow_dash=True))
-@click.option("--expect", type=KnownHead(), help="A line that must be there, as an earlier check or the log told it.")
+@click.option(
+    "--expect", type=KnownHead(), help="An entry that must be present, such as the last one of an earlier run."
+)
 @output_option
 def verify_log(paths: tuple[str, ...], expect: Head | None, output: str) -> int:
-    """Check every line of an audit log against its hash and the line before. Exits with 6 where something was changed.
+    """Verify the hash chain of an audit log.
 
-    A tail that was cut off shows as a log that was not closed; keep the last hash somewhere else and give it to
-    --expect to be sure. - reads lines from standard input, as `moldau consume` prints them from the topic.
+    Exits with 6 if the log was modified. A truncated log only looks like one that was not closed: to detect truncation,
+    store the last hash elsewhere and pass it to --expect. Use - to read the output of `moldau consume` on the audit
+    topic from standard input.
     """
     with ExitStack() as stack:
         verdict = verify(_files(paths, stack), expect)
@@ -70,7 +73,7 @@ def verify_log(paths: tuple[str, ...], expect: Head | None, output: str) -> int:
 
 
 def _files(paths: tuple[str, ...], stack: ExitStack) -> Iterator[tuple[str, Iterable[bytes]]]:
-    """Name and lines of each file; those of a directory in their order."""
+    """The name and lines of each file. The files of a directory come in sequence order."""
     for given in paths:
         path = Path(given)
         if given == "-":
@@ -78,6 +81,6 @@ def _files(paths: tuple[str, ...], stack: ExitStack) -> Iterator[tuple[str, Iter
             continue
         names = sorted(each for each in path.iterdir() if first_sequence(each.name)) if path.is_dir() else [path]
         if not names:
-            raise CliError(f"{given} holds no audit log", code=Exit.NOT_FOUND)
+            raise CliError(f"{given} contains no audit log", code=Exit.NOT_FOUND)
         for each in names:
             yield each.name, stack.enter_context(each.open("rb"))

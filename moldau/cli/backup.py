@@ -1,7 +1,4 @@
-"""`moldau backup` and `moldau restore`: a node's log directories as they are at one instant, while it goes on.
-
-The work is `moldau.core.offline.backup`'s and `restoring`'s; which directories there are is read like `serve` reads it.
-"""
+"""`moldau backup` and `moldau restore`: point-in-time copies of a node's log directories."""
 
 from __future__ import annotations
 
@@ -26,20 +23,21 @@ STREAM = "-"
 
 @click.command()
 @click.argument("target", metavar="TARGET", type=click.Path(allow_dash=True))
-@click.option("--previous", metavar="FOLDER", help="An earlier backup: closed segments that it has are shared with it.")
+@click.option("--previous", metavar="FOLDER", help="An earlier backup to share unchanged segments with.")
 @click.option(
     "--keep",
     type=click.IntRange(min=1),
     metavar="N",
-    help="For timers: make a folder in TARGET that is named by the time, and delete all but the last N.",
+    help="Create a timestamped directory in TARGET, and keep only the last N backups there.",
 )
 @settings_options
 @output_option
 def backup(output: str, target: str, previous: str | None, keep: int | None, **given: Any) -> None:
-    """Save this node's data to the folder TARGET, all of it as it is at one instant. The broker may run.
+    """Write a point-in-time backup of this node to TARGET. The broker may be running.
 
-    TARGET may be an archive (FILE.tar), or - for a stream to standard output. A restore is like a start after a crash:
-    everything that was acknowledged before the backup began is there, with positions, transactions, users and ACLs.
+    TARGET is a directory, an archive (FILE.tar), or - for a tar stream on standard output. A restore is like a restart
+    after a crash: it has all records, committed offsets, transactions, users and ACLs that were acknowledged before the
+    backup began.
 
     \b
     Examples:
@@ -55,9 +53,9 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
     _check_outside(target, paths)
     if target == STREAM or target.endswith(".tar"):
         if previous is not None or keep is not None:
-            raise CliError("--previous and --keep are for folders: an archive shares nothing", code=Exit.USAGE)
+            raise CliError("--previous and --keep need a directory as TARGET, not an archive", code=Exit.USAGE)
         if target == STREAM and sys.stdout.isatty():
-            raise CliError("an archive would go to the terminal: send it to a file or a command", code=Exit.USAGE)
+            raise CliError("standard output is a terminal: redirect the archive to a file or a pipe", code=Exit.USAGE)
         manifest = _to_archive(paths, target)
         message(f"{manifest.partitions} partitions, {manifest.bytes} bytes, as of {manifest.taken}")
         return
@@ -73,7 +71,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
 
 
 def _to_folder(paths: list[str], target: str, previous: str | None) -> tuple[dict[str, Any], str]:
-    """What to show of the backup: for programs, and for people."""
+    """Back up to a directory. Returns the result as a JSON object and as a line of text."""
     from moldau.core.offline.backup import back_up
     from moldau.core.offline.targets import FolderTarget
 
@@ -106,7 +104,7 @@ def _to_archive(paths: list[str], target: str) -> Manifest:
     try:
         stream = open(target, "xb", opener=_private)  # noqa: SIM115
     except FileExistsError:
-        raise StorageError(f"{target} is there already: name a new file") from None
+        raise StorageError(f"{target} already exists: choose a new file name") from None
     except OSError as error:
         raise StorageError(f"{target}: {error.strerror}") from error
     try:
@@ -125,12 +123,12 @@ def _check_outside(target: str, paths: list[str]) -> None:
     place = os.path.realpath(target)
     for path in paths:
         if target != STREAM and f"{place}/".startswith(f"{os.path.realpath(path)}/"):
-            raise CliError(f"{target} is in the data directory {path}: name another place", code=Exit.USAGE)
+            raise CliError(f"{target} is in the data directory {path}: choose another location", code=Exit.USAGE)
 
 
 def _failure(error: OSError, target: str) -> StorageError:
-    """Which file, and that nothing is left: calls that write do not name it."""
-    return StorageError(f"{error.filename or target}: {error.strerror}. What there was of this backup is deleted")
+    """Adds the file name, which failed writes do not report."""
+    return StorageError(f"{error.filename or target}: {error.strerror}. The incomplete backup was deleted")
 
 
 def _private(path: str, flags: int) -> int:
@@ -141,9 +139,10 @@ def _private(path: str, flags: int) -> int:
 @click.argument("source", metavar="SOURCE", type=click.Path(allow_dash=True))
 @settings_options
 def restore(source: str, **given: Any) -> None:
-    """Put the backup SOURCE into this node's empty data directories. SOURCE is a folder, a .tar file or - for a stream.
+    """Restore the backup SOURCE into this node's empty data directories.
 
-    Start the broker then, with the settings of the node that the backup is of.
+    SOURCE is a directory, a .tar file, or - for standard input. Then start the broker with the settings of the node
+    that was backed up.
     """
     from moldau.core.offline.directories import directories_of, metadata_directory_of
     from moldau.core.offline.restoring import restore_folder, restore_stream
@@ -158,4 +157,4 @@ def restore(source: str, **given: Any) -> None:
         with open(source, "rb") if source != STREAM else sys.stdin.buffer as stream:
             manifest = restore_stream(stream, paths, metadata_path)
     message(f"{manifest.partitions} partitions of node {manifest.node_id}, as of {manifest.taken}")
-    message("if it belongs to a cluster, restore all nodes before one of them starts: together they forget the same")
+    message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")

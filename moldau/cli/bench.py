@@ -1,4 +1,4 @@
-"""`moldau bench`: how fast a cluster takes and gives records, as librdkafka sees it. `measured` counts."""
+"""`moldau bench`: measure a cluster's throughput and latency with librdkafka."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from moldau.cli.invocation import as_typed
 from moldau.cli.measured import Measured, due
 from moldau.cli.options import Number, client_overrides, connection_options, output_option
 from moldau.cli.output import emit_object, message
-from moldau.cli.topic_changes import PARTITIONS
+from moldau.cli.topics import PARTITIONS
 from moldau.cli.without_group import matters_without_group
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
@@ -29,27 +29,30 @@ _PAYLOAD = 1 << 20
 
 _COUNT = click.option("-n", "--count", type=click.IntRange(min=1), default=1_000_000, show_default=True)
 _SIZE = click.option(
-    "-s", "--size", type=click.IntRange(1, 1 << 30), default=100, show_default=True, help="Bytes a value."
+    "-s", "--size", type=click.IntRange(1, 1 << 30), default=100, show_default=True, help="Value size in bytes."
 )
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def bench() -> None:
-    """Measure a cluster: producing, consuming, and the way from one to the other."""
+    """Measure the throughput and latency of a cluster."""
 
 
 @bench.command()
 @click.argument("topic", required=False)
 @_COUNT
 @_SIZE
-@click.option("-r", "--rate", type=Number(0.001, 1e9), help="Records a second at most; else all it can.")
-@click.option("-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="Of the own topic.")
+@click.option("-r", "--rate", type=Number(0.001, 1e9), help="Records per second.  [default: unlimited]")
+@click.option("-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="For the temporary topic.")
 @click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
 @client_overrides
 @connection_options
 @output_option
 def produce(connection: Connection, output: str, topic: str | None, **given: Any) -> None:
-    """Write records to TOPIC, or to a topic of its own that goes afterwards; latency is until the acknowledgement."""
+    """Measure producing to TOPIC, or to a temporary topic.
+
+    Latency is the time until a record is acknowledged.
+    """
     with Ending() as ending, _topic(connection, topic, given["partitions"], ending) as name:
         measured = _produce(connection, name, given, ending.check)
     _show(output, measured)
@@ -62,7 +65,7 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
 @connection_options
 @output_option
 def consume(connection: Connection, output: str, topic: str, count: int) -> None:
-    """Read TOPIC from its start, all that is there or COUNT records."""
+    """Measure consuming up to --count records from the start of TOPIC."""
     with Ending() as ending:
         measured = _consume(connection, topic, count, ending.check)
     _show(output, measured)
@@ -71,13 +74,16 @@ def consume(connection: Connection, output: str, topic: str, count: int) -> None
 @bench.command()
 @click.option("-n", "--count", type=click.IntRange(min=1), default=2000, show_default=True)
 @_SIZE
-@click.option("-r", "--rate", type=Number(0.001, 1e9), default=200.0, show_default=True, help="Records a second.")
+@click.option("-r", "--rate", type=Number(0.001, 1e9), default=200.0, show_default=True, help="Records per second.")
 @click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
 @client_overrides
 @connection_options
 @output_option
 def latency(connection: Connection, output: str, **given: Any) -> None:
-    """Send single records at a steady rate and time each from the producer to a consumer that waits for it."""
+    """Measure end-to-end latency from producer to consumer.
+
+    Sends single records at a steady rate to a temporary topic.
+    """
     with Ending() as ending, _topic(connection, None, 1, ending) as name:
         measured = _end_to_end(connection, name, given, ending.check)
     _show(output, measured)
@@ -89,7 +95,7 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
             "group.id": f"moldau-bench-{uuid.uuid4().hex[:8]}",
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
-            "enable.partition.eof": True,  # not every offset has a record: of transactions, or where it was compacted
+            "enable.partition.eof": True,  # transaction markers and compaction leave offsets without a record
             "queued.min.messages": 1_000_000,
             "fetch.queue.backoff.ms": 10,
         }
@@ -205,7 +211,7 @@ def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check
 
 @contextmanager
 def _topic(connection: Connection, given: str | None, partitions: int, ending: Ending) -> Iterator[str]:
-    """The given topic, or one that is there for a while."""
+    """The given topic, or a temporary one."""
     if given is not None:
         yield given
         return
@@ -224,4 +230,4 @@ def _show(output: str, measured: Measured) -> None:
     emit_object(output, row, lambda: [f"{name.replace('_', ' ')}: {value:,}" for name, value in row.items()])
     if measured.failed:
         message(f"{measured.failed} records failed")
-        raise CliError("not every record came through", code=Exit.CHECK_FAILED)
+        raise CliError("some records were not delivered", code=Exit.CHECK_FAILED)

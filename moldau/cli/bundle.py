@@ -1,6 +1,6 @@
-"""What a debug bundle holds: its parts, each made by itself, so that one that fails says so and the others are there.
+"""Collects the parts of a debug bundle and writes the archive.
 
-Lives here: collecting and packing. Taking secrets out is `redaction.py`'s; everything goes through it.
+Each part is collected separately, so a failure affects only that part. All content is redacted.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Part = tuple[str, Callable[[], Any]]
 
 
 class Places(NamedTuple):
-    """Where to look. Empty: not there."""
+    """Where to collect from. An empty value skips that source."""
 
     data_dirs: Sequence[str]
     logs: Sequence[str]
@@ -43,7 +43,7 @@ class Places(NamedTuple):
 
 
 def parts(connection: Connection, places: Places) -> Iterator[Part]:
-    """Every part by its name in the archive."""
+    """Each part's file name in the archive, and the function that collects it."""
     yield "versions.json", versions
     yield "machine.json", lambda: _machine(places.data_dirs[0])
     yield "broker.json", lambda: _broker(places.data_dirs)
@@ -60,7 +60,7 @@ def parts(connection: Connection, places: Places) -> Iterator[Part]:
 
 
 def pack(found: Iterator[Part], redactor: Redactor, stream: Any) -> dict[str, str]:
-    """Write the archive; what each part came to. No part is larger than PART_MAX, all together than BUNDLE_MAX."""
+    """Write the archive and return each part's outcome. Sizes are limited by PART_MAX and BUNDLE_MAX."""
     said: dict[str, str] = {}
     left = BUNDLE_MAX
     folder = time.strftime("moldau-debug-%Y%m%d-%H%M%S", time.gmtime())
@@ -70,7 +70,7 @@ def pack(found: Iterator[Part], redactor: Redactor, stream: Any) -> dict[str, st
             content = redactor(text).encode(errors="replace")
             if len(content) > min(PART_MAX, left):
                 content = content[-min(PART_MAX, left) :]
-                outcome = "its beginning is missing: it is too long"
+                outcome = "too long: only the end is included"
             left -= len(content)
             said[name] = outcome
             _add(archive, f"{folder}/{name}", content)
@@ -81,9 +81,9 @@ def pack(found: Iterator[Part], redactor: Redactor, stream: Any) -> dict[str, st
 def _made(make: Callable[[], Any]) -> tuple[str, str]:
     try:
         content = make()
-    except Exception as error:  # noqa: BLE001 - the other parts are wanted all the more
+    except Exception as error:  # noqa: BLE001 - the other parts are still needed
         why = f"{type(error).__name__}: {error}" if not isinstance(error, MoldauError) else str(error)
-        return f"not there: {why}\n", f"not there: {why}"
+        return f"unavailable: {why}\n", f"unavailable: {why}"
     return (content if isinstance(content, str) else _json(content)), "ok"
 
 
@@ -109,7 +109,7 @@ def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
 
 
 def versions() -> dict[str, Any]:
-    """Ours, Python's, and every package's of this environment."""
+    """The versions of Moldau, Python and every installed package."""
     return {
         "moldau": __version__,
         "python": platform.python_version(),
@@ -132,13 +132,13 @@ def _broker(data_dirs: Sequence[str]) -> Any:
     state: dict[str, Any] = {"directories": [describe(path) for path in data_dirs]}
     broker = running_broker(list(data_dirs))
     if broker is None:
-        return {**state, "process": "no broker answers in these directories"}
+        return {**state, "process": "no running broker uses these directories"}
     with broker:
         return {**state, "process": broker.ask("state")}
 
 
 def _files(data_dirs: Sequence[str]) -> Iterator[str]:
-    """Size, time and name of each file. Their content is nobody's business."""
+    """Size, modification time and path of each file; never its content."""
     count = 0
     for top in data_dirs:
         for folder, _, names in os.walk(top):
@@ -174,7 +174,7 @@ def _groups(connection: Connection) -> Any:
 
 
 def _keyed(value: Any) -> Any:
-    """JSON takes no tuples as keys."""
+    """Converts tuple keys, which JSON does not allow, to strings."""
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: _keyed(getattr(value, field.name)) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping):
@@ -185,7 +185,7 @@ def _keyed(value: Any) -> Any:
 
 
 def _settings(connection: Connection) -> Any:
-    """What differs from the defaults, of brokers and topics. Brokers tell no secrets; names are looked at as well."""
+    """Non-default broker and topic configs. Brokers hide sensitive values; secret-like names are hidden too."""
     from moldau.client.admin import Cluster
 
     cluster = Cluster(connection)
@@ -211,7 +211,7 @@ def _metrics(address: str) -> str:
     import urllib.request
 
     if not address:
-        return "no listener for metrics was named (--metrics HOST:PORT)\n"
+        return "no metrics listener was given (--metrics HOST:PORT)\n"
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with opener.open(f"http://{address}/metrics", timeout=TIMEOUT_S) as answer:
         text: str = answer.read(PART_MAX).decode(errors="replace")

@@ -1,4 +1,4 @@
-"""`moldau check`: whether a broker is ready, for health checks of containers and scripts. Quick to start."""
+"""`moldau check`: a readiness probe for containers and scripts. It imports little, so that it starts quickly."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ _WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
 )
 @output_option
 def check(address: str, timeout_s: float, output: str) -> int:
-    """Ask a broker's moldau.metrics.listener whether it is ready: exit code 0 if so, 6 if not, 5 if nobody answers.
+    """Check whether the broker whose moldau.metrics.listener is HOST:PORT is ready.
+
+    Exits with 0 if it is ready, 6 if it is not, and 5 if it does not respond.
 
     \b
     [env: MOLDAU_METRICS_LISTENER; default: 127.0.0.1:9644]
@@ -45,7 +47,7 @@ def check(address: str, timeout_s: float, output: str) -> int:
 
 
 def _place(address: str) -> tuple[str, int]:
-    """Where to ask: a listener on every address is asked on this machine's own."""
+    """The host and port to connect to. A wildcard address becomes the loopback address."""
     host, _, port = address.rpartition("://")[2].rpartition(":")
     host = host.strip("[]")
     if not port.isdecimal() or int(port) > 65535:
@@ -54,7 +56,7 @@ def _place(address: str) -> tuple[str, int]:
 
 
 def _get(host: str, port: int, timeout_s: float) -> tuple[int, str]:
-    """Status and body of /readyz. Raises OSError, and ValueError for what is no such answer."""
+    """Status and body of /readyz. Raises OSError, or ValueError if the response is not from a broker."""
     with socket.create_connection((host, port), timeout=timeout_s) as connection:
         connection.sendall(f"GET /readyz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
         said = b""
@@ -63,5 +65,5 @@ def _get(host: str, port: int, timeout_s: float) -> tuple[int, str]:
     head, _, body = said.partition(b"\r\n\r\n")
     line = head.split(b"\r\n")[0].split(b" ")
     if len(line) < 2 or not line[0].startswith(b"HTTP/1.") or b"application/json" not in head:
-        raise ValueError("that is not a broker's answer")
+        raise ValueError("the response is not from a Moldau broker")
     return int(line[1]), body.decode()

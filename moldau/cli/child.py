@@ -1,7 +1,7 @@
-"""A broker as a child of the quickstart: `moldau serve` in a process of its own, its log in a file of the data folder.
+"""Runs the quickstart's broker as a `moldau serve` subprocess that logs to a file in the data directory.
 
-The child hears no Ctrl-C of the terminal (we stop it when our own work is written down), and where the system
-can do that (Linux) it is told to stop when we die, so that no broker is left over to hold the folder's lock.
+The subprocess does not receive the terminal's Ctrl-C: it is stopped after the quickstart has saved its state. On Linux
+it gets SIGTERM when the parent dies, so that no orphan keeps the directory locked.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ LOG_NAME = "broker.log"
 _LOG_BYTES = 8 << 20
 _READY_S = 30.0
 _STOP_S = 20.0
-# How long a directory may stay locked by a broker that is stopping, and how long that may go on listening.
+# How long a broker that is shutting down may keep its directory locked, and keep listening.
 _LOCKED_S = 15.0
 _STOPS_LISTENING_S = 2.0
 _LOCKED = frozenset({errno.EAGAIN, errno.EACCES})
@@ -39,19 +39,19 @@ _PR_SET_PDEATHSIG = 1
 
 
 def make_data_dir(data_dir: Path) -> None:
-    """Make it unless it is there. Raises CliError when nothing can be kept in it."""
+    """Create the directory if needed. Raises CliError if it is not writable."""
     try:
         data_dir.mkdir(parents=True, exist_ok=True)
         with TemporaryFile(dir=data_dir):
             pass
     except OSError as error:
         raise CliError(
-            f"nothing can be kept in {data_dir}: {error.strerror}", hint="--data-dir DIR names another directory"
+            f"cannot write to {data_dir}: {error.strerror}", hint="--data-dir DIR selects another directory"
         ) from error
 
 
 class BrokerChild:
-    """A running `moldau serve`. `moved` says that the usual port was taken."""
+    """A running `moldau serve`. `moved` is true if the default port was in use."""
 
     def __init__(self, data_dir: Path, address: str, *, moved: bool, process: subprocess.Popen[bytes]) -> None:
         self.address = address
@@ -61,7 +61,7 @@ class BrokerChild:
 
     @classmethod
     def start(cls, data_dir: Path) -> BrokerChild:
-        """Start and wait until it serves. Raises CliError with the end of its log when it does not."""
+        """Start a broker and wait until it is ready. Raises CliError with the end of its log if that fails."""
         log_path = data_dir / LOG_NAME
         make_data_dir(data_dir)
         _rotate_log(log_path)
@@ -82,23 +82,23 @@ class BrokerChild:
                 if waited_s > (_STOPS_LISTENING_S if listeners else _LOCKED_S):
                     raise _in_use(data_dir, listeners)
                 if not listeners and not announced:
-                    message(f"{data_dir} is in use by another process. Waiting up to {_LOCKED_S:.0f} s for its end.")
+                    message(f"{data_dir} is in use by another process. Waiting up to {_LOCKED_S:.0f} s for it to exit.")
                     announced = True
-            # A port may be taken between the look and the bind.
+            # Another process may take the port between the probe and the bind.
             elif failure != errno.EADDRINUSE or waited_s > _LOCKED_S:
                 raise CliError(
-                    f"the broker did not start:\n{_tail(log_path, log_start)}", hint=f"its whole log is {log_path}"
+                    f"the broker did not start:\n{_tail(log_path, log_start)}", hint=f"the full log is {log_path}"
                 )
             time.sleep(0.2)
 
     def check(self) -> None:
-        """Raise CliError if it has ended."""
+        """Raise CliError if the broker has exited."""
         if self._process.poll() is not None:
             tail = _tail(self.log_path, 0)
-            raise CliError(f"the broker ended with {self._process.returncode}:\n{tail}", hint=f"see {self.log_path}")
+            raise CliError(f"the broker exited with {self._process.returncode}:\n{tail}", hint=f"see {self.log_path}")
 
     def stop(self) -> None:
-        """SIGTERM, and SIGKILL for a broker that does not end."""
+        """Send SIGTERM, then SIGKILL if the broker does not exit in time."""
         self._process.terminate()
         try:
             self._process.wait(_STOP_S)
@@ -107,11 +107,11 @@ class BrokerChild:
             self._process.wait()
 
     def _wait_ready(self, manager: ManagerSocket) -> int | None:
-        """None once it serves; else the errno that it ended with, 0 without one."""
+        """None once the broker is ready; otherwise the errno that it reported, or 0."""
         failure = 0
         deadline = time.monotonic() + _READY_S
         while True:
-            ended = self._process.poll() is not None  # before listening: its last words are still heard
+            ended = self._process.poll() is not None  # before reading, so that its last notification is not missed
             notified = manager.heard(0.0 if ended else 0.05)
             if "READY" in notified:
                 return None
@@ -127,12 +127,12 @@ def _in_use(data_dir: Path, listeners: Sequence[str]) -> CliError:
     (address,) = listeners if len(listeners) == 1 else ("HOST:PORT",)
     return CliError(
         f"{data_dir} is in use by {f'the broker at {address}' if len(listeners) == 1 else 'another process'}",
-        hint=f"`moldau quickstart -b {address}` uses that broker; --data-dir DIR starts one of its own",
+        hint=f"`moldau quickstart -b {address}` uses that broker; --data-dir DIR starts a separate one",
     )
 
 
 def free_port(wanted: int) -> int:
-    """`wanted` if nobody listens there, else any port that is free now."""
+    """`wanted` if it is free, otherwise any free port."""
     for port in (wanted, 0):
         with contextlib.suppress(OSError), socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -146,7 +146,7 @@ def _spawn(data_dir: Path, port: int, log_path: Path, manager: str) -> subproces
     command = [
         *(sys.executable, "-m", "moldau", "serve", "--dev"),
         *("--data-dir", str(data_dir), "--listener", f"{HOST}:{port}"),
-        # The broker's own log is followed too: on an idle machine this is what moves.
+        # The quickstart also follows the broker's log: on an idle machine it is the only one that grows.
         *("-X", "moldau.log.status.interval.ms=5000"),
     ]
     with log_path.open("ab") as log:
@@ -162,7 +162,7 @@ def _spawn(data_dir: Path, port: int, log_path: Path, manager: str) -> subproces
 
 
 def _end_with_parent() -> Callable[[], None] | None:
-    """What the child runs before it becomes a broker. The library is loaded here, before there are two of us."""
+    """The function that the subprocess runs before exec. libc is loaded here, before the fork."""
     if not sys.platform.startswith("linux"):
         return None
     prctl = ctypes.CDLL(None).prctl
@@ -171,13 +171,13 @@ def _end_with_parent() -> Callable[[], None] | None:
     def ask() -> None:
         prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
         if os.getppid() != parent:
-            os._exit(1)  # it died in between
+            os._exit(1)  # the parent died before prctl took effect
 
     return ask
 
 
 def _rotate_log(log_path: Path) -> None:
-    """Keep the log short: one old file beside it."""
+    """Rotate a large log, keeping one old file."""
     if log_path.exists() and log_path.stat().st_size > _LOG_BYTES:
         log_path.replace(log_path.with_name(f"{LOG_NAME}.1"))
 

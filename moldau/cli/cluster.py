@@ -1,4 +1,4 @@
-"""`moldau cluster`: what a cluster is made of and how it fares. The asking is `moldau.client`'s."""
+"""`moldau cluster`: the command group, and its commands that show a cluster's state."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ LEADERLESS = Quorum(-1, -1, -1, ())
 _SILENT_MS = 5000  # a controller fetches the metadata several times in this time
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def cluster() -> None:
-    """Brokers, health, quorum, settings, features and leader elections of a cluster."""
+    """Show and manage brokers, controllers, configs and features."""
 
 
 @cluster.command()
@@ -66,15 +66,15 @@ def brokers(connection: Connection, output: str) -> None:
 
 
 @cluster.command()
-@click.option("-w", "--watch", is_flag=True, help="Look again every second.")
-@click.option("--exit-when-healthy", is_flag=True, help="With --watch: end once all is well.")
+@click.option("-w", "--watch", is_flag=True, help="Repeat the check every second.")
+@click.option("--exit-when-healthy", is_flag=True, help="With --watch: exit once the cluster is healthy.")
 @client_overrides
 @connection_options
 @output_option
 def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
-    """Say whether every partition has a leader and all its replicas, undamaged, and every controller is there.
+    """Check the health of partitions and controllers.
 
-    Exits 6 when something is wrong.
+    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, or a controller is unreachable.
     """
     while True:
         item = _health_if_reached(connection) if watch else _health(connection)
@@ -87,13 +87,13 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
 
 @cluster.command()
 @click.argument("node", type=click.IntRange(min=0), required=False)
-@click.option("--all", "everything", is_flag=True, help="Show defaults too, not only what was set.")
-@click.option("--default", is_flag=True, help="Show the values that were set for all brokers (`cluster alter`).")
+@click.option("--all", "everything", is_flag=True, help="Include default values.")
+@click.option("--default", is_flag=True, help="Show the cluster-wide defaults set with `cluster alter`.")
 @client_overrides
 @connection_options
 @output_option
 def config(connection: Connection, output: str, node: int | None, everything: bool, default: bool) -> None:
-    """Show the settings of broker NODE, or of every broker."""
+    """Show the configs of broker NODE, or of every broker."""
     if default:
         if node is not None or everything:
             raise CliError("--default cannot be combined with a broker or --all", code=Exit.USAGE)
@@ -102,7 +102,7 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
     admin = Cluster(connection)
     nodes = [broker.id for broker in admin.description().brokers if node is None or node == broker.id]
     if not nodes:
-        raise CliError(f"broker {node} is not there", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
+        raise CliError(f"broker {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
     rows = [
         {"broker": each, "name": entry.name, "value": entry.value, "source": entry.source}
         for each in nodes
@@ -129,7 +129,7 @@ def logdirs(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def quorum(connection: Connection, output: str) -> None:
-    """Show who keeps the metadata, and how far each is."""
+    """Show the controller quorum and the lag of each replica."""
     from moldau.client.wire_admin import quorum as ask
 
     try:
@@ -152,7 +152,7 @@ def quorum(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def apis(connection: Connection, output: str) -> None:
-    """List the APIs that a broker serves, and in which versions."""
+    """List the API versions that a broker supports."""
     from moldau.client.wire_admin import served_apis
 
     rows = [asdict(each) for each in served_apis(connection)]
@@ -161,19 +161,22 @@ def apis(connection: Connection, output: str) -> None:
 
 @cluster.command()
 @click.argument("node", metavar="ID", type=NODE_ID)
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 def unregister(connection: Connection, node: int, yes: bool) -> None:
-    """Forget the broker ID, which is away for good. Started again, it would register anew."""
+    """Unregister a broker that is permanently gone.
+
+    If the broker is started again, it registers again.
+    """
     from moldau.client.wire_admin import unregister_broker
 
     admin = Cluster(connection)
     if any(broker.id == node for broker in admin.description().brokers):
-        raise CliError(f"broker {node} is at work: stop it first")
+        raise CliError(f"broker {node} is running: stop it first")
     left = sum(node in partition.replicas for topic in admin.topics() for partition in topic.partitions)
     said = f"{left} partitions still have a replica there (`moldau reassign plan --without {node}` moves them). "
-    confirm(f"{said if left else ''}Forget broker {node}?", yes=yes)
+    confirm(f"{said if left else ''}Unregister broker {node}?", yes=yes)
     unregister_broker(connection, node)
 
 
@@ -187,7 +190,7 @@ cluster.add_command(downgrade)
 
 
 def _quorum(connection: Connection) -> Quorum | None:
-    """The controllers; None where nobody may ask for them. Without a leader no broker can answer."""
+    """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
     from moldau.client.link import NotSpoken
     from moldau.client.wire_admin import quorum as ask
 
@@ -202,14 +205,14 @@ def _quorum(connection: Connection) -> Quorum | None:
 
 
 def _description(connection: Connection) -> ClusterDescription:
-    """The cluster, with the controller that decides: a broker names any that hands requests on to it."""
+    """The cluster with its active controller. Metadata responses name an arbitrary broker as the controller."""
     found = Cluster(connection).description()
     quorum = _quorum(connection)
     return found if quorum is None else replace(found, controller=quorum.leader)
 
 
 def _health_if_reached(connection: Connection) -> dict[str, Any] | None:
-    """None where no broker answers now: the one that is asked may be the one that restarts."""
+    """None if no broker responds: the bootstrap broker may be restarting."""
     try:
         return _health(connection)
     except Exception as error:
@@ -224,7 +227,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     admin, quorum = Cluster(connection), _quorum(connection)
     found = admin.description()
     controller = found.controller if quorum is None else quorum.leader
-    # Voters that their leader has not heard of lately.
+    # Voters that have not fetched from the leader recently.
     voters = [] if quorum is None else [each for each in quorum.replicas if each.role != "observer"]
     silent = [each.id for each in voters if not 0 <= each.silent_ms <= _SILENT_MS]
     alive = {broker.id for broker in found.brokers}
@@ -264,7 +267,7 @@ def _health_page(item: dict[str, Any]) -> Iterator[str]:
         f"controller {_named(item['controller'])}  partitions {item['partitions']}"
     )
     if item["controller"] < 0:
-        yield "  no controller leads: more than half of them have to run"
+        yield "  no active controller: more than half of the controllers must be running"
     for name in item["leaderless"]:
         yield f"  without a leader: {name}"
     if not_eligible := item["no_eligible_leader"]:

@@ -1,4 +1,4 @@
-"""`moldau cluster alter`: change the dynamic settings of one broker, or the default for all brokers."""
+"""`moldau cluster alter`: change the dynamic configs of one broker, or the cluster-wide defaults."""
 
 from __future__ import annotations
 
@@ -26,27 +26,29 @@ HIDDEN = "[hidden]"
 OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
 # Valid settings that brokers describe only once they are set.
 _UNLISTED = ("listener.name.", *RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
-# A broker may report a value in another spelling than it was given in, so waiting for it must be short.
+# A broker may normalize a value, so that it never matches: keep the wait short.
 _PROPAGATION_S = 2.0
 
 
 @click.command()
 @click.argument("node", type=NODE_ID, required=False)
 @click.option("--default", is_flag=True, help="Change the default for all brokers instead of one broker.")
-@click.option("-X", "--set", "pairs", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a setting.")
-@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Remove a value that was set this way.")
+@click.option("-X", "--set", "pairs", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config.")
+@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Remove a dynamic config.")
 @click.option(
     "--from-file",
     "file",
     type=click.Path(exists=True, dir_okay=False),
     metavar="FILE",
-    help="Set all settings of a properties file. Use it for passwords.",
+    help="Set all configs in a properties file. Use this for passwords.",
 )
-@click.option("--dry-run", is_flag=True, help="Let the broker check everything and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options
 @output_option
 def alter(connection: Connection, output: str, node: int | None, **given: Any) -> None:
-    """Change settings of the running broker NODE, or with --default of all brokers.
+    """Change dynamic broker configs.
+
+    Changes broker NODE, or with --default the default for all brokers. No restart is needed.
 
     \b
     Examples:
@@ -121,7 +123,7 @@ def _wait_until_applied(brokers: Brokers, node: int | None, setting: dict[str, s
 
 
 def _warn(before: dict[int, dict[str, BrokerSetting]], names: Collection[str], *, cluster_wide: bool) -> None:
-    """Changes that a broker accepts although they have no effect."""
+    """Warn about changes that brokers accept although they have no effect."""
     for name in names:
         entries = {id: settings[name] for id, settings in before.items() if name in settings}
         if before and not entries and not name.startswith(_UNLISTED):

@@ -32,15 +32,16 @@ _REASONS = {
 @click.option("--topic", metavar="NAME", help="Only this topic.")
 @click.option("--partition", type=click.IntRange(min=0), metavar="P", help="Only this partition of --topic.")
 @click.option("--dry-run", is_flag=True, help="Show the partitions that need an election and change nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 @output_option
 def elect(connection: Connection, output: str, topic: str | None, partition: int | None, **flags: bool) -> None:
-    """Make the preferred (first) replica of each partition its leader.
+    """Run a preferred or an unclean leader election.
 
-    With --unclean, partitions without a leader get one even if it is not in sync. Records that it lacks are lost.
-    Exits 1 if an election fails.
+    By default, the preferred (first) replica of each partition becomes its leader. With --unclean, a leaderless
+    partition gets a leader even if that replica is out of sync; records that it lacks are lost. Exits with 1 if an
+    election fails.
     """
     if partition is not None and topic is None:
         raise CliError("--partition needs --topic", code=Exit.USAGE)
@@ -57,7 +58,9 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
             message("nothing was changed")
             return
         if unclean:
-            question = f"Elect leaders for {_names(list(needed))}? Records that a new leader lacks are lost for good."
+            question = (
+                f"Elect leaders for {_names(list(needed))}? Records that a new leader lacks are lost permanently."
+            )
             confirm(question, yes=flags["yes"])
         errors = elect_leaders(brokers, list(needed), unclean=unclean, timeout_s=connection.timeout_s)
         elected = needed.keys() - errors.keys()

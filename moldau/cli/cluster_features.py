@@ -27,7 +27,7 @@ feature_option = click.option(
     metavar="NAME=LEVEL",
     help="A feature and its new level; may be repeated.",
 )
-dry_run_option = click.option("--dry-run", is_flag=True, help="Let the controller check the levels and change nothing.")
+dry_run_option = click.option("--dry-run", is_flag=True, help="Validate the levels and change nothing.")
 
 
 @click.command()
@@ -35,7 +35,7 @@ dry_run_option = click.option("--dry-run", is_flag=True, help="Let the controlle
 @connection_options
 @output_option
 def features(connection: Connection, output: str) -> None:
-    """List the cluster's feature levels, and the levels that the broker supports."""
+    """List the finalized and supported feature levels."""
     with Brokers(connection) as brokers:
         rows = [asdict(each) for each in describe_features(brokers)]
     emit_rows(output, ("name", "level", "min_supported", "max_supported"), rows)

@@ -1,4 +1,4 @@
-"""`moldau cluster join` and `leave`: one node more, or one less. What a new node needs is `core.server.joining`'s."""
+"""`moldau cluster join` and `leave`: add a node to a cluster, or remove one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from moldau.core.base.options import INT_MAX
 
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 LOOK_S = 0.5
-IDLE_LOOKS = 10  # the broker that is asked hears a little later than the controller that a move has ended
+IDLE_LOOKS = 10  # a broker learns slightly later than the controller that a reassignment has finished
 ELECTION_LOOKS = 20
 NODE_ID = click.IntRange(0, INT_MAX)
 
@@ -27,16 +27,18 @@ NODE_ID = click.IntRange(0, INT_MAX)
 @click.command()
 @click.option("--id", "node_id", type=NODE_ID, help="The new node's id.  [default: the next free one]")
 @click.option(
-    "--controller", metavar="HOST:PORT", default="", help="Let it be a controller too, which others reach there."
+    "--controller", metavar="HOST:PORT", default="", help="Also make it a controller, reachable at this address."
 )
 @click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the settings to a file.")
 @client_overrides
 @connection_options
 def join(connection: Connection, node_id: int | None, controller: str, save: click.utils.LazyFile | None) -> None:
-    """Print the settings with which a new node joins the cluster, or say what keeps it out.
+    """Print the settings for a new node to join the cluster.
+
+    If the node cannot join, the error says why.
 
     \b
-    Example: one more broker
+    Example: add a broker
       moldau cluster join --save node-2.properties
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
@@ -62,14 +64,14 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
 @click.command()
 @click.argument("node", metavar="ID", type=NODE_ID)
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 def leave(connection: Connection, node: int, yes: bool) -> None:
-    """Take node ID out of the cluster, also one that is away for good.
+    """Remove node ID from the cluster.
 
-    Other brokers copy its partitions first. A node that runs is to be stopped then; the same command, once more, has
-    the cluster forget it. It can be interrupted and repeated at any time.
+    First reassigns its partitions to other brokers. If the node is running, stop it afterwards and run the command
+    again to unregister it. Also works for a node that is permanently gone. It is safe to interrupt and repeat.
     """
     from moldau.client.cluster_nodes import nodes, take_vote
     from moldau.client.wire_admin import quorum, unregister_broker
@@ -78,19 +80,19 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     found = nodes(connection)
     voters = {each.id: each.directory_id for each in quorum(connection).replicas if each.role != "observer"}
     if node not in found.brokers and node not in voters:
-        raise CliError(f"node {node} is not there", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
+        raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
     runs = node in found.brokers and node not in found.away
     admin = Cluster(connection)
     if node in voters:
         if problem := vote_problem(found.levels):
-            raise CliError(problem, hint="a controller that is lost is replaced by a node with its id and address")
+            raise CliError(problem, hint="replace a lost controller with a node that has its id and address")
         _check_vote(admin, node, len(voters), runs=runs)
     _give_away(connection, admin, node, yes=yes)
     if runs:
         if node in voters and not _joins_by_itself(admin, node):
             take_vote(connection, node, voters[node])
             _wait_until_it_observes(connection, node)
-        message(f"node {node} has nothing any more: stop it, then run this command again")
+        message(f"node {node} has been drained: stop it, then run this command again")
         return
     if node in voters:
         take_vote(connection, node, voters[node])
@@ -100,49 +102,49 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
 
 
 def _check_vote(admin: Cluster, node: int, voters: int, *, runs: bool) -> None:
-    """Whether the controllers that stay can decide."""
+    """Raise CliError if the remaining controllers would have no majority."""
     if voters == 1:
         hint = "`moldau cluster join --controller HOST:PORT` adds another one"
         raise CliError(f"node {node} is the only controller", hint=hint)
     if voters == 2 and runs and _joins_by_itself(admin, node):
         raise CliError(
-            f"two controllers decide together: without node {node} the other one could not go on",
+            f"with only two controllers, the other one would lose its majority when node {node} stops",
             hint=f"add a third one, or restart node {node} with -X {AUTO_JOIN}=false first",
         )
 
 
 def _wait_until_it_observes(connection: Connection, node: int) -> None:
-    """For some seconds at most. A node that was the active controller has to find the next one first.
+    """Wait a few seconds until the node is an observer. A former active controller must first find the new one.
 
-    Stopped before that it could not say that it goes, and would count as running for a while.
+    If it were stopped earlier, it could not do a controlled shutdown and would count as running for a while.
     """
     from moldau.client.wire_admin import quorum
 
     for _ in range(ELECTION_LOOKS):
-        with suppress(MoldauError, OSError):  # nobody leads just now
+        with suppress(MoldauError, OSError):  # no active controller at the moment
             if any(each.id == node and each.role == "observer" for each in quorum(connection).replicas):
                 return
         time.sleep(LOOK_S)
 
 
 def _joins_by_itself(admin: Cluster, node: int) -> bool:
-    """Whether a controller gets its vote back as long as it runs."""
+    """Whether the controller automatically becomes a voter again while it runs."""
     return any(entry.name == AUTO_JOIN and entry.value == "true" for entry in admin.broker_configs(node))
 
 
 def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) -> None:
-    """Have other brokers copy all that a node has, and wait until they did."""
+    """Reassign all of a node's replicas to other brokers, and wait until that is done."""
     held = _held(admin, node)
     if not held:
         return
     only_there = [f"{topic}-{index}" for (topic, index), part in held.items() if part.leader < 0]
     if only_there:
         raise CliError(
-            f"nobody else has all records of {', '.join(sorted(only_there)[:5])}",
-            hint=f"start node {node} again, delete the topic, or give the records up: `moldau cluster elect --unclean`",
+            f"no other broker has all records of {', '.join(sorted(only_there)[:5])}",
+            hint=f"restart node {node}, delete the topic, or accept the loss with `moldau cluster elect --unclean`",
         )
     racks = {broker.id: broker.rack or "" for broker in admin.description().brokers if broker.id != node}
-    moving = under_way(connection)  # by an earlier call, for example
+    moving = under_way(connection)  # for example from an earlier run of this command
     now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
     every = destinations(now, moving)
     mine = {key: replicas for key, replicas in every.items() if node in replicas}
@@ -152,23 +154,23 @@ def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) 
             mine, racks, confined=confined_topics(connection, sorted({key[0] for key in mine})), besides=others
         )
     except CannotPlace as error:
-        hint = "add a broker, or ask for fewer replicas: `moldau reassign plan --replication-factor`"
+        hint = "add a broker, or lower the replication factor: `moldau reassign plan --replication-factor`"
         raise CliError(str(error), hint=hint) from None
     if moves:
-        confirm(f"Give the {len(mine)} partitions of node {node} to other brokers?", yes=yes)
+        confirm(f"Reassign the {len(mine)} partitions of node {node} to other brokers?", yes=yes)
         reassign(connection, {(move.topic, move.partition): move.after for move in moves})
     _wait_until_empty(connection, admin, node)
 
 
 def _wait_until_empty(connection: Connection, admin: Cluster, node: int) -> None:
-    """Until a node has no partitions, or only some that nobody takes from it."""
+    """Wait until the node has no replicas. Raises CliError if some are not being reassigned."""
     said = idle = 0
     while held := _held(admin, node):
         idle = 0 if any(node in each.removing for each in under_way(connection)) else idle + 1
         if idle >= IDLE_LOOKS:
             names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
             raise CliError(
-                f"node {node} still has {names}: they are new, or their moves were called off",
+                f"node {node} still has {names}: they are new, or their reassignment was cancelled",
                 hint="run this command again",
             )
         if len(held) != said:
@@ -178,7 +180,7 @@ def _wait_until_empty(connection: Connection, admin: Cluster, node: int) -> None
 
 
 def _held(admin: Cluster, node: int) -> dict[tuple[str, int], Partition]:
-    """The partitions that a node is to have."""
+    """The partitions that have a replica on the node."""
     return {
         (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas
     }

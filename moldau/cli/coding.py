@@ -1,4 +1,4 @@
-"""Keys and values by the schemas of a registry: `consume --decode`, `produce --schema` and `--key-schema`."""
+"""Schema registry support for `consume --decode`, `produce --schema` and `produce --key-schema`."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from moldau.registry.decoding import Decoder, resolved
 from moldau.registry.formats import SchemaError, exact_json, parse
 
 LATEST = "latest"
-TOLD_MAX = 20  # different problems that are reported
+TOLD_MAX = 20  # distinct problems that are reported
 
 
 def registry_of(url: str | None) -> RegistryClient:
-    """As the command that runs names it, with its login."""
+    """A registry client with the current command's connection and login options."""
     given = click.get_current_context().params
     settings = given.get("client_settings") or ()
     return client_of(url, given["profile"], given["command_config"], settings, given["timeout_s"])
 
 
 class Decoding:
-    """Puts JSON where a serializer wrote a key or a value. What has no schema stays; what does not fit is reported.
+    """Replaces serialized keys and values with JSON. Data without a schema is unchanged; invalid data is reported.
 
     As a context manager it closes the client.
     """
@@ -64,18 +64,18 @@ class Decoding:
     def _tell(self, problem: str) -> None:
         if problem not in self._told and len(self._told) < TOLD_MAX:
             self._told.add(problem)
-            message(f"shown as it is: {problem}")
+            message(f"not decoded: {problem}")
 
 
 class Encoding:
-    """Makes of JSON what a serializer writes. Raises SchemaError for what does not fit the schema."""
+    """Serializes JSON in the registry's wire format. Raises SchemaError if it does not match the schema."""
 
     def __init__(self, schema: Registered, client: RegistryClient) -> None:
         self._head = b"\0" + schema.id.to_bytes(4, "big")
         self._schema = parse(schema.kind, schema.text, resolved(client, schema), strict=False)
 
     def __call__(self, text: bytes) -> bytes:
-        """A text for a schema of texts needs no quotes."""
+        """With a string schema, the text needs no JSON quotes."""
         try:
             return self._head + self._schema.encode(exact_json.loads(text))
         except (msgspec.DecodeError, SchemaError, RecursionError) as error:
@@ -86,7 +86,7 @@ class Encoding:
 
 
 def encoding(topic: str, which: str | None, url: str | None, *, is_key: bool) -> Encoding | None:
-    """`which`: a file, whose schema is registered for the topic; the id of a schema; or `latest`, the topic's own."""
+    """`which` is a schema file to register for the topic, a schema id, or `latest`."""
     if which is None:
         return None
     subject = f"{topic}-{'key' if is_key else 'value'}"
@@ -96,7 +96,7 @@ def encoding(topic: str, which: str | None, url: str | None, *, is_key: bool) ->
         except RegistryRefused as error:
             raise refusal(error) from None
         except RegistryUnreachable as error:
-            hint = "`moldau registry` starts one; --registry URL names another address"
+            hint = "`moldau registry` starts one; --registry URL selects another address"
             raise CliError(str(error), code=Exit.TIMEOUT, hint=hint) from None
 
 
@@ -106,6 +106,6 @@ def _schema(client: RegistryClient, subject: str, which: str) -> Registered:
     if which.isdecimal():
         return client.schema(int(which))
     if not Path(which).is_file():
-        raise CliError(f"{which} is no file, no id and not `{LATEST}`", code=Exit.USAGE)
+        raise CliError(f"{which} is not a file, a schema id or `{LATEST}`", code=Exit.USAGE)
     text = decode_text(Path(which).read_bytes(), which)
     return client.schema(client.register(subject, text, kind_of(which)))

@@ -1,4 +1,4 @@
-"""`moldau completion`: the script that makes a shell complete our commands and options. The completing is click's."""
+"""`moldau completion`: print click's shell completion script."""
 
 from __future__ import annotations
 
@@ -11,15 +11,13 @@ _VARIABLE = "_MOLDAU_COMPLETE"
 @click.command()
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the completion script of SHELL.
+    """Print the completion script for SHELL.
 
     \b
     Examples:
       eval "$(moldau completion bash)"                                # in ~/.bashrc
       moldau completion fish > ~/.config/fish/completions/moldau.fish
     """
-    from moldau.cli.main import cli
-
     kind = get_completion_class(shell)
     assert kind is not None
-    click.echo(kind(cli, {}, "moldau", _VARIABLE).source())
+    click.echo(kind(click.get_current_context().find_root().command, {}, "moldau", _VARIABLE).source())

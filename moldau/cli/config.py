@@ -1,6 +1,6 @@
-"""`moldau config`: what a broker's settings come to, whether they can be, and what becomes of a `server.properties`.
+"""`moldau config`: show, validate and migrate broker settings offline.
 
-Nothing is asked of a broker here: `moldau cluster config` and `alter` are for one that runs.
+`moldau cluster config` and `moldau cluster alter` are for a running broker.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ F = TypeVar("F", bound=Callable[..., Any])
 COLUMNS = ("key", "value", "source")
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def config() -> None:
-    """Show, check and translate a broker's settings."""
+    """Show, validate and migrate broker settings, without a running broker."""
 
 
 def source_options(command: F) -> F:
     """FILE..., -X and --no-environment, as `files`, `overrides` and `no_environment`."""
     for decorate in (
-        click.option("--no-environment", is_flag=True, help="Leave variables MOLDAU_... and KAFKA_... out."),
-        click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A setting."),
+        click.option("--no-environment", is_flag=True, help="Ignore MOLDAU_... and KAFKA_... variables."),
+        click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config."),
         click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(exists=True, dir_okay=False)),
     ):
         command = decorate(command)
@@ -40,10 +40,13 @@ def source_options(command: F) -> F:
 
 @config.command()
 @source_options
-@click.option("-a", "--all", "everything", is_flag=True, help="Show defaults too, not only what somebody set.")
+@click.option("-a", "--all", "everything", is_flag=True, help="Include default values.")
 @output_option
 def show(output: str, everything: bool, **sources: Any) -> None:
-    """Show the settings that `moldau serve -c FILE` would run with, and where each comes from."""
+    """Show the effective settings and the source of each.
+
+    These are the settings that `moldau serve -c FILE` would use.
+    """
     from moldau.core.server.configs import options
     from moldau.core.server.security_config import is_secret
 
@@ -64,9 +67,9 @@ def show(output: str, everything: bool, **sources: Any) -> None:
 @config.command()
 @source_options
 def validate(**sources: Any) -> int:
-    """Check settings as a start would, all of them at once; 6 when something cannot be.
+    """Validate settings as a broker does at startup.
 
-    Warnings name what changes nothing, and why.
+    Reports all errors and exits with 6 if there are any. Warns about settings that have no effect.
     """
     from moldau.core.server.configs import configs_from, remarks
     from moldau.core.server.node_logins import logins_between_nodes
@@ -82,20 +85,20 @@ def validate(**sources: Any) -> int:
         return Exit.CHECK_FAILED
     for warning in (*settings.warnings, *notes):
         message(f"warning: {warning}")
-    message(f"fine: {len(settings.sources)} settings")
+    message(f"valid: {len(settings.sources)} settings")
     return Exit.OK
 
 
 @config.command()
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(exists=True, dir_okay=False))
-@click.option("--environment", is_flag=True, help="Take variables KAFKA_... in too, over the file.")
+@click.option("--environment", is_flag=True, help="Also read KAFKA_... variables; they override the file.")
 @click.option("--to", "form", type=click.Choice(("toml", "properties")), default="toml", show_default=True)
-@click.option("--report", is_flag=True, help="Only show what becomes of each setting.")
+@click.option("--report", is_flag=True, help="Only show how each setting is treated.")
 @output_option
 def migrate(output: str, file: str | None, environment: bool, form: str, report: bool) -> int:
-    """Translate a `server.properties` of Apache Kafka; the new file goes to standard output.
+    """Convert Apache Kafka's server.properties for Moldau.
 
-    Settings that change nothing are left out and named in comments, with the reason.
+    Prints the new file. Settings without effect are left out and listed in comments, with the reason.
 
     \b
     Examples:
@@ -118,11 +121,11 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
 
 
 def _of_kafka(file: str | None, *, environment: bool) -> dict[str, str]:
-    """What a file and the variables of Kafka's image set."""
+    """The settings in a file and in the KAFKA_... variables."""
     from moldau.core.server.configs import options
 
     if file is None and not environment:
-        raise CliError("nothing to translate", hint="name a FILE, or say --environment", code=Exit.USAGE)
+        raise CliError("nothing to migrate", hint="give a FILE or --environment", code=Exit.USAGE)
     found = read_file(file) if file is not None else {}
     if environment:
         variables, warnings = kafka_variables(options(), os.environ)
@@ -134,14 +137,14 @@ def _of_kafka(file: str | None, *, environment: bool) -> dict[str, str]:
 
 @config.command()
 def reference() -> None:
-    """Print the settings page of the documentation, Markdown."""
+    """Print the settings reference as Markdown."""
     from moldau.core.server.reference import page
 
     click.echo(page(), nl=False)
 
 
 def gather(*, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...], no_environment: bool) -> Settings:
-    """Everything that was given, as a start would take it. Raises ConfigError."""
+    """Merge all sources of settings as a broker does at startup. Raises ConfigError."""
     from moldau.cli.data_dir import VARIABLE, default_data_dir
     from moldau.core.server.configs import options
     from moldau.core.server.settings import Given, load

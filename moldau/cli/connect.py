@@ -1,4 +1,4 @@
-"""`moldau connect`: connectors run from files of settings. The worker is `moldau.connect`'s."""
+"""`moldau connect`: run a Connect worker with connectors from config files."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ if TYPE_CHECKING:
     from moldau.worker.http import HttpListener
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def connect() -> None:
-    """Run connectors, which bring data into topics and out of them."""
+    """Run connectors that copy data into and out of topics."""
 
 
 @connect.command()
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
-@click.option("--once", is_flag=True, help="Work through what is there, and end.")
+@click.option("--once", is_flag=True, help="Process the available data, then exit.")
 @client_overrides
 @connection_options
 def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
-    """Run the connectors in FILES (JSON, properties, TOML) until Ctrl-C or SIGTERM.
+    """Run the connectors defined in FILE until Ctrl-C or SIGTERM.
 
-    A file without connector.class has settings of the worker, as for Kafka Connect. The REST API listens on
-    127.0.0.1:8083; `listeners` names another address.
+    Files are JSON, properties or TOML. A file without connector.class holds worker settings, as in Kafka Connect. The
+    REST API listens on 127.0.0.1:8083 unless the worker setting `listeners` changes that.
 
     \b
     Example:
       moldau connect run logs.json -b localhost:9092
     """
-    sys.path.insert(0, os.getcwd())  # where connectors of one's own are
+    sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     from moldau.connect import config_files
     from moldau.connect.config import WorkerSettings
     from moldau.connect.worker import Worker
@@ -57,7 +57,7 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
     found = config_files.read({name: Path(name).read_bytes() for name in files})
     settings = WorkerSettings(found.worker)
     if settings.ignored:
-        message(f"without meaning here: {', '.join(settings.ignored)}")
+        message(f"ignored worker settings: {', '.join(settings.ignored)}")
     _check(found.connectors, settings)
     worker = Worker(settings, _connection(settings, connection), once=once)
     listener = _listener(worker)
@@ -68,7 +68,7 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
             for each in found.connectors:
                 worker.create(each)
             names = ", ".join(worker.connectors) or "none yet"
-            message(f"connectors: {names}; status: http://{listener.address}/connectors; Ctrl-C ends them")
+            message(f"connectors: {names}; status: http://{listener.address}/connectors; Ctrl-C stops them")
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
         finally:
@@ -80,18 +80,18 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
 
 
 def _failed(failures: list[tuple[str, BaseException]]) -> BaseException:
-    """The first one is the command's error; the others are said before it."""
+    """Return the first failure as the command's error, after printing the others."""
     from moldau.connect.tasks import summary
 
     for name, other in failures[1:]:
         message(f"{name} failed: {summary(other)}")
     name, error = failures[0]
-    # A connector may raise anything: that is no bug of ours.
+    # A connector may raise anything: do not report that as a bug in Moldau.
     return error if describe(error) is not None else CliError(f"{name} failed: {blamed(error)}")
 
 
 def _check(connectors: list[dict[str, str]], settings: WorkerSettings) -> None:
-    """Everything that is wrong with any of them, before one starts. Raises CliError."""
+    """Validate all connectors before any starts. Raises CliError with every problem."""
     from moldau.connect import BadSettings
     from moldau.connect.config import check
 
@@ -106,7 +106,7 @@ def _check(connectors: list[dict[str, str]], settings: WorkerSettings) -> None:
 
 
 def _connection(settings: WorkerSettings, connection: Connection) -> Connection:
-    """With what the worker's file says of the cluster. The command line and its profile are stronger."""
+    """Add the client settings of the worker's file. The command line and the profile take precedence."""
     from moldau.client.config import from_java, with_hosts
 
     try:

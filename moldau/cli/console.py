@@ -1,4 +1,4 @@
-"""`moldau console`: which clusters, which address. The pages are `moldau.console`'s."""
+"""`moldau console`: run the web console."""
 
 from __future__ import annotations
 
@@ -17,29 +17,28 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import Number, client_overrides, connection_options
 from moldau.cli.output import message
 from moldau.cli.profiles import Profile, everything
+from moldau.core.base.extras import install_command
 from moldau.core.base.properties import decode_properties
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
 
-MISSING = "the console needs more packages"
-HINT = "pip install 'moldau[console]'"
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--listen", default="127.0.0.1:8080", show_default=True, metavar="HOST:PORT", help="Where it listens.")
-@click.option("--url", default="", metavar="URL", help="The address in browsers, behind a reverse proxy.")
+@click.command()
+@click.option("--listen", default="127.0.0.1:8080", show_default=True, metavar="HOST:PORT", help="The listen address.")
+@click.option("--url", default="", metavar="URL", help="The public URL, if the console is behind a reverse proxy.")
 @click.option(
-    "--registry", default="", envvar="MOLDAU_REGISTRY", metavar="URL", help="A schema registry, which decodes records."
+    "--registry", default="", envvar="MOLDAU_REGISTRY", metavar="URL", help="A schema registry, for decoding records."
 )
 @click.option("--connect", default="", metavar="URL", help="A Kafka Connect or `moldau connect` REST API.")
 @click.option(
     "--masking",
     type=click.Path(exists=True, dir_okay=False),
     metavar="FILE",
-    help="Fields of records that nobody sees here (TOML).",
+    help="A TOML file that lists record fields to hide.",
 )
 @click.option(
     "--idle",
@@ -47,7 +46,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     type=Number(1, 1440),
     default=30.0,
     show_default=True,
-    help="Minutes after which an unused session ends.",
+    help="Session idle timeout in minutes.",
 )
 @click.option(
     "--max-characters",
@@ -55,16 +54,16 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     default=200_000,
     show_default=True,
     metavar="N",
-    help="How much of a key or a value a record's page shows.",
+    help="The most characters of a key or value that a record's page shows.",
 )
-@click.option("--with-parent", type=int, default=0, hidden=True, help="End with the broker that started it.")
+@click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @client_overrides
 @connection_options
 def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **given: Any) -> None:
-    """Show clusters in a browser: topics and records, groups, settings.
+    """Run the web console for topics, records, consumer groups and configs.
 
-    Without -b and --profile it shows every cluster of `moldau profile list`, else localhost:9092. Who opens it logs in
-    with a user of the cluster, if that asks for SASL.
+    Without -b or --profile it shows all clusters in `moldau profile list`, or localhost:9092 if there are none. If a
+    cluster requires SASL, users log in with their own credentials.
 
     \b
     Examples:
@@ -74,7 +73,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     try:
         from moldau.console.run import run
     except ModuleNotFoundError as error:
-        raise CliError(f"{MISSING}: {error.name} is not there", hint=HINT) from None
+        raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
     from moldau.console.masking import Masking
     from moldau.console.masking import read as read_masking
     from moldau.console.site import Options
@@ -101,7 +100,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
 
 
 def end_with(parent: int) -> None:
-    """Let the system end this process when its parent dies, however that happens; 0 is none."""
+    """On Linux, receive SIGTERM when the process `parent` dies. 0 disables this."""
     if not parent or sys.platform != "linux":
         return
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
@@ -110,7 +109,7 @@ def end_with(parent: int) -> None:
 
 
 def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
-    """(name, connection, registry) of what -b or --profile names, else of all profiles, else the default address."""
+    """(name, connection, registry URL) for -b or --profile; otherwise for all profiles, or the default address."""
     context = click.get_current_context()
     known = everything(Path.cwd())
     named = context.params.get("profile")

@@ -1,8 +1,8 @@
-"""What `serve --container` adds: the rules of Apache Kafka's container image, so that only `image:` has to change.
+"""`serve --container`: the conventions of Apache Kafka's container image, so that only `image:` has to change.
 
-Every KAFKA_ variable is a setting (`core.server.settings`). Beside them the image knows CLUSTER_ID, a
-server.properties mounted below /mnt/shared/config, and listeners that follow from the advertised ones. A container
-listens on every address: which of them are reachable is decided where its ports are published.
+Besides KAFKA_ variables, that image supports CLUSTER_ID, a server.properties mounted in /mnt/shared/config, and
+listeners derived from the advertised ones. A container listens on all addresses: publishing its ports decides which are
+reachable.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MOUNTED = "/mnt/shared/config/server.properties"
 
 
 def defaults(environment: Mapping[str, str]) -> dict[str, str]:
-    """What holds where nothing else is given, by key."""
+    """The default settings in a container."""
     found = {"listeners": LISTENERS, "moldau.metrics.listener": METRICS_LISTENER, "log.dirs": DATA_DIR}
     advertised = environment.get("MOLDAU_ADVERTISED_LISTENERS") or environment.get("KAFKA_ADVERTISED_LISTENERS")
     if advertised:
@@ -28,12 +28,12 @@ def defaults(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def files(given: tuple[str, ...], mounted: str = MOUNTED) -> tuple[str, ...]:
-    """The files of the command line, over the mounted one where there is one."""
+    """The config files of the command line, preceded by the mounted file if it exists."""
     return (mounted, *given) if os.path.isfile(mounted) else given
 
 
 def everywhere(advertised: str) -> str:
-    """`NAME://host:port,...` with every host as the wildcard. What is no such address stays, to be refused as it is."""
+    """Replace each host in `NAME://host:port,...` with the wildcard. Invalid entries are kept, to be rejected later."""
     found = []
     for each in advertised.split(","):
         name, _, address = each.strip().partition("://")

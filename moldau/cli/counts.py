@@ -1,12 +1,11 @@
-"""Lines per source and severity per minute, each line once, across restarts. Pure: the caller reads and writes.
+"""Counts lines by source, severity and minute, exactly once across restarts. It does no I/O.
 
-The state is one value: what was counted, the offset to go on with in each partition, and the last position
-in each followed file. All three change together, record by record, so a state that was saved is true of the
-topic up to its offsets and of nothing behind them. A record whose offset lies before that was counted already,
-whoever delivers it again: another member, or the same one after a restart.
+The state consists of the counts, the next offset of each partition, and the last position in each followed file. They
+change together with each record, so a saved state describes the topic exactly up to its offsets. A record before those
+offsets is a duplicate, whether it is redelivered after a rebalance or a restart.
 
-A **run** is one process: `begin_run` says where each partition ended when it began, so that what an earlier
-run left uncounted is told apart from what this one read.
+A run is one process. `begin_run` notes the end offsets, to separate the backlog of earlier runs from the lines that
+this run read.
 """
 
 from __future__ import annotations
@@ -16,19 +15,20 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from moldau.cli.severity import minute_of, severity_of
+from moldau.cli.severity import minute_of
 from moldau.connect.files.positions import Position, position_of
+from moldau.connect.files.severity import severity_of
 
 # Minutes kept for each source. Older ones stay in the totals.
 MOST_MINUTES = 240
-# Files, rotated ones included, whose position is kept.
+# The most files, including rotated ones, whose position is kept.
 MOST_POSITIONS = 10_000
 
 Severities = dict[str, int]
 
 
 class Saved(msgspec.Struct):
-    """The state as it is stored, beside the topic it is true of."""
+    """The stored state, with the ids of the cluster and topic that it describes."""
 
     cluster_id: str
     topic_id: str
@@ -40,7 +40,7 @@ class Saved(msgspec.Struct):
 
 @dataclass(slots=True)
 class Counts:
-    """`totals` and `minutes` are of all runs; the rest of the numbers of this one."""
+    """`totals` and `minutes` cover all runs; the other counters cover this run."""
 
     nexts: dict[int, int] = field(default_factory=dict)
     totals: dict[str, Severities] = field(default_factory=dict)
@@ -52,16 +52,16 @@ class Counts:
     foreign: int = 0
     _began: dict[int, int] = field(default_factory=dict)
     _positions: dict[str, Position] = field(default_factory=dict)
-    # The last record of each generation since _positions was last asked for: one position, not one for each record.
+    # The last record of each file generation since `positions` was called, so that only its position is parsed.
     _latest: dict[bytes, Record] = field(default_factory=dict)
 
     def begin_run(self, ends: Mapping[int, int]) -> int:
-        """Where the partitions end now; returns how many records earlier runs left to count."""
+        """Note the current end offsets. Returns the number of records that earlier runs left uncounted."""
         self._began = dict(ends)
         return sum(max(0, end - self.nexts.get(partition, 0)) for partition, end in ends.items())
 
     def count(self, partition: int, offset: int, record: Record) -> bool:
-        """Count a record; False if it was counted before. What nobody followed is passed over, but once as well."""
+        """Count a record; False for a duplicate. A record without a position header only counts as `foreign`."""
         if offset < self.nexts.get(partition, 0):
             self.repeated += 1
             return False
@@ -114,7 +114,7 @@ class Counts:
 
     @classmethod
     def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> Counts:
-        """The state that was saved; an empty one if it is of another topic. Raises ValueError for what is no state."""
+        """The saved state, or an empty one if it belongs to another topic. Raises ValueError for invalid content."""
         saved = msgspec.json.decode(content, type=Saved)
         if (saved.cluster_id, saved.topic_id) != (cluster_id, topic_id):
             return cls()

@@ -1,4 +1,4 @@
-"""Where a broker of this user keeps its data when nobody says so; the same place for `serve` and `quickstart`."""
+"""The `--data-dir` option and its default."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def default_data_dir() -> str:
-    """$XDG_DATA_HOME/moldau, which is ~/.local/share/moldau for most people; /var/lib/moldau for who has no home."""
+    """$XDG_DATA_HOME/moldau, usually ~/.local/share/moldau; /var/lib/moldau for a user without a home directory."""
     base = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")
     return os.path.join("/var/lib" if base.startswith("~") else base, "moldau")
 
 
 def data_dir_option(command: F) -> F:
-    """--data-dir, as `data_dir`; None when neither the flag nor the variable is there."""
+    """--data-dir, as `data_dir`; None if neither the option nor the variable is set."""
     option = click.option(
         "--data-dir",
         envvar=VARIABLE,
         type=click.Path(file_okay=False),
         metavar="DIR",
-        help=f"Where the data lives.  [env: {VARIABLE}; default: {_shown(default_data_dir())}]",
+        help=f"The data directory.  [env: {VARIABLE}; default: {_shown(default_data_dir())}]",
     )
     return option(command)
 

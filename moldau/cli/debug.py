@@ -1,4 +1,4 @@
-"""`moldau debug bundle`: one archive for a report of a problem. What is in it: `bundle.py`."""
+"""`moldau debug bundle`: write an archive of diagnostics for a bug report."""
 
 from __future__ import annotations
 
@@ -18,27 +18,28 @@ from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def debug() -> None:
-    """Collect what helps to find the cause of a problem."""
+    """Collect diagnostics for a bug report."""
 
 
 @debug.command()
 @click.argument("target", metavar="[FILE]", required=False, type=click.Path(dir_okay=False))
 @click.option(
-    "--log", "logs", multiple=True, type=click.Path(exists=True, dir_okay=False), help="A log; may be repeated."
+    "--log", "logs", multiple=True, type=click.Path(exists=True, dir_okay=False), help="A log file; may be repeated."
 )
-@click.option("--unit", default="", metavar="NAME", help="The systemd unit whose journal is wanted.")
+@click.option("--unit", default="", metavar="NAME", help="Include the journal of this systemd unit.")
 @click.option("--metrics", metavar="HOST:PORT", help="The broker's moldau.metrics.listener.")
 @settings_options
 @connection_options
 def bundle(
     connection: Connection, target: str | None, logs: tuple[str, ...], unit: str, metrics: str | None, **given: Any
 ) -> None:
-    """Write an archive for a report: versions, settings, ends of logs, metrics, threads, topics, groups. No records.
+    """Write an archive of diagnostics for a bug report.
 
-    Passwords and keys are taken out. Topics, groups, users and addresses are named: look before you send it.
-    Runs on the node, and uses what it can reach.
+    Run it on the broker's machine. It collects what it can reach: versions, settings, recent log lines, metrics,
+    threads, topics and groups, but no records. Passwords and keys are redacted. Addresses and the names of topics,
+    groups and users are not: review the archive before you send it.
 
     \b
     Example:
@@ -52,7 +53,7 @@ def bundle(
     try:
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
-        raise CliError(f"{path} is there already: name another file") from None
+        raise CliError(f"{path} already exists: choose another file name") from None
     with open(handle, "wb") as stream:
         said = pack(parts(connection, places), redactor, stream)
     for name, outcome in said.items():
@@ -64,7 +65,7 @@ def bundle(
 
 
 def _settings(**given: Any) -> dict[str, str]:
-    """Those that a broker would start with. Ones that cannot be are the very reason for a report."""
+    """The broker's settings. Invalid ones do not stop the command: they may be the reason for the report."""
     try:
         return settings_of(**given)
     except ConfigError as error:

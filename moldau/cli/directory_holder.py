@@ -1,4 +1,4 @@
-"""Which broker has a data directory: the process that holds its lock, and where that takes connections (Linux only)."""
+"""Finds the process that holds a data directory's lock, and the addresses that it listens on (Linux only)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
 
 
 def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
-    """HOST:PORT of each listener of the process that has the directory; none where that cannot be found out."""
+    """HOST:PORT of each listener of the process that locks the directory; empty if that cannot be determined."""
     lock = data_dir / LOCK_NAME
     try:
         pids = _lock_holders(lock.stat().st_ino, proc / "locks")
@@ -22,14 +22,14 @@ def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
             if str(lock.resolve()) in links:
                 return sorted(_listeners(set(links), proc / pid / "net"))
     except OSError:
-        pass  # no such system, or a process of another user
+        pass  # no /proc, or another user's process
     return []
 
 
 def _lock_holders(inode: int, locks: Path) -> list[str]:
-    """Rows read: `1: FLOCK ADVISORY WRITE PID MAJOR:MINOR:INODE START END`.
+    """Parse rows such as `1: FLOCK ADVISORY WRITE PID MAJOR:MINOR:INODE START END`.
 
-    Those of who waits have `->` as second word, those of an open file description -1 as PID.
+    A waiter's row has `->` as its second word. An open file description lock has the PID -1.
     """
     rows = [line.split() for line in locks.read_text().splitlines()]
     found = [row[4] for row in rows if len(row) == 8 and row[5].rpartition(":")[2] == str(inode)]
@@ -54,7 +54,7 @@ def _listeners(links: set[str], net: Path) -> Iterator[str]:
 
 
 def _address(text: str, family: socket.AddressFamily) -> str:
-    """`0100007F:2382` is 127.0.0.1:9090: words in the machine's byte order. Every address is this machine's own."""
+    """`0100007F:2382` is 127.0.0.1:9090: 32-bit words in host byte order. A wildcard address becomes localhost."""
     words, port = text.split(":")
     numbers = [int(words[at : at + 8], 16) for at in range(0, len(words), 8)]
     order = "<" if sys.byteorder == "little" else ">"

@@ -1,4 +1,4 @@
-"""`moldau doctor`: look at this machine and at a cluster, and say what is wrong and what to do about it."""
+"""`moldau doctor`: check this machine and a cluster, and suggest a fix for each problem."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from moldau.cli.output import emit_rows
 from moldau.client.config import Connection
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @data_dir_option
-@click.option("--machine-only", is_flag=True, help="Look at this machine, ask no broker.")
-@click.option("--cluster-only", is_flag=True, help="Ask the cluster, whatever this machine is like.")
-@click.option("--write", is_flag=True, help="Also send a record there and back, by a topic of its own, deleted after.")
+@click.option("--machine-only", is_flag=True, help="Check only this machine.")
+@click.option("--cluster-only", is_flag=True, help="Check only the cluster.")
+@click.option("--write", is_flag=True, help="Also produce and consume a record, in a temporary topic.")
 @click.option("--strict", is_flag=True, help="Warnings count as failures.")
 @client_overrides
 @connection_options
 @output_option
 def doctor(connection: Connection, output: str, data_dir: str | None, strict: bool, **chosen: Any) -> int:
-    """Find out why it does not work, or will not for long. Any Kafka will do.
+    """Diagnose problems with this machine and any Kafka cluster.
 
-    Looks at this machine (Python, libraries, limits, clock, disk) and at the cluster (does it answer, can its
-    advertised addresses be reached from here, are its partitions well). Exit code 6 where something failed.
+    Checks the machine (Python, libraries, limits, clock, disk) and the cluster (connection, advertised addresses,
+    partitions). Exits with 6 if a check fails.
 
     \b
     Examples:
@@ -36,7 +36,7 @@ def doctor(connection: Connection, output: str, data_dir: str | None, strict: bo
       moldau doctor --machine-only --data-dir /var/lib/moldau --output json
     """
     if chosen["machine_only"] and chosen["cluster_only"]:
-        raise CliError("--machine-only and --cluster-only leave nothing to look at", code=Exit.USAGE)
+        raise CliError("give --machine-only or --cluster-only, not both", code=Exit.USAGE)
     findings: list[Finding] = []
     if not chosen["cluster_only"]:
         from moldau.cli.doctor_machine import machine

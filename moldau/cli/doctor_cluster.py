@@ -1,6 +1,6 @@
-"""Whether a cluster, of any Kafka, can be used from here: addresses, partitions, with `--write` a record and back.
+"""The cluster checks of `moldau doctor`: addresses, partitions and, with `--write`, a produce and a fetch.
 
-The most common trouble is an advertised address that the client cannot reach, so each is tried from here.
+The most common problem is an advertised address that clients cannot reach, so each one is tried from here.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Dial = Callable[[str, int, float], str]
 
 
 class Broker(NamedTuple):
-    """Where a broker says it is."""
+    """A broker's advertised address."""
 
     id: int
     host: str
@@ -42,7 +42,7 @@ class Broker(NamedTuple):
 
 
 def cluster(connection: Connection, *, write: bool) -> Iterator[Finding]:
-    """Everything about the cluster at `connection`; with `write`, a topic of our own is made and deleted."""
+    """Run all cluster checks. With `write`, a temporary topic is created and deleted."""
     try:
         connection.check()
     except Unreachable as error:
@@ -68,7 +68,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[Finding]:
             "metadata",
             Status.FAIL,
             known[1],
-            "something listens there, but answers no Kafka request: TLS, SASL, or no Kafka?",
+            "the port is open, but Kafka requests get no response: check TLS, SASL and the address",
         )
         return
     brokers = [Broker(each.id, each.host or "", each.port) for each in metadata.brokers.values()]
@@ -76,7 +76,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[Finding]:
         "metadata",
         f"cluster {metadata.cluster_id}, brokers: {len(brokers)}, topics: {len(metadata.topics)}",
         None if brokers else Status.FAIL,
-        "no broker is there to serve",
+        "no broker is available",
     )
     yield protocol(connection)
     yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
@@ -91,7 +91,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[Finding]:
 
 
 def protocol(connection: Connection) -> Finding:
-    """What the broker that answers speaks, and how new its metadata is."""
+    """The APIs and finalized features of the bootstrap broker."""
     try:
         with Brokers(connection) as brokers:
             request = ApiVersionsRequest("moldau-doctor", __version__)
@@ -104,7 +104,7 @@ def protocol(connection: Connection) -> Finding:
         "protocol",
         f"{len(answer.api_keys)} APIs, {features or 'no features'}",
         None if "metadata.version" in levels else Status.WARN,
-        "a cluster without metadata.version is older than Kafka 4: not every command will do",
+        "a cluster without metadata.version is older than Kafka 4: some commands will not work",
     )
 
 
@@ -118,32 +118,29 @@ def addresses(
     dial: Dial | None = None,
     settings: Mapping[str, str] | None = None,
 ) -> Iterator[Finding]:
-    """Each broker's advertised address, tried from here; with TLS where `settings` ask for it."""
+    """Connect to each broker's advertised address, with TLS if `settings` enable it."""
     asked_here = all(is_local(split_address(server)[0]) for server in bootstrap.split(","))
     for broker in sorted(brokers):
         what = f"broker {broker.id} at {broker.host}:{broker.port}"
         problem = (dial or connect)(broker.host, broker.port, timeout_s)
         if problem:
-            hint = (
-                "clients are sent there after the first contact: set advertised.listeners to an address that they "
-                "can reach"
-            )
+            hint = "clients use this address after bootstrap: set advertised.listeners to one that they can reach"
             yield Finding("advertised", Status.FAIL, f"{what}: {problem}", hint)
         elif problem := tls_problem(settings or {}, (broker.host, broker.port), timeout_s):
             hint = (
-                "clients are sent there after the first contact: issue a certificate that names this address, or set "
-                "advertised.listeners to one that it names"
+                "clients use this address after bootstrap: issue a certificate that contains it, or set "
+                "advertised.listeners to an address in the certificate"
             )
             yield Finding("advertised", Status.FAIL, f"{what}: {problem}", hint)
         elif is_local(broker.host) and not asked_here:
-            hint = "this is another machine than the broker's: only by chance does something answer there"
-            yield Finding("advertised", Status.WARN, f"{what}: an address of this machine only", hint)
+            hint = "the broker is on another machine, so clients here reach something else at this address"
+            yield Finding("advertised", Status.WARN, f"{what}: a loopback address", hint)
         else:
             yield Finding("advertised", Status.OK, what)
 
 
 def is_local(host: str) -> bool:
-    """Whether the name means the very machine that asks."""
+    """Whether the host is a loopback name or address."""
     if host.lower() == "localhost":
         return True
     try:
@@ -156,22 +153,22 @@ def is_local(host: str) -> bool:
 
 
 def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> Iterator[Finding]:
-    """Leaders and replicas, by the cluster's own word. `topics`: confluent-kafka's TopicMetadata by name."""
+    """Check leaders and ISRs in the cluster's metadata. `topics`: confluent-kafka's TopicMetadata by name."""
     every = [(name, part) for name, topic in topics.items() for part in topic.partitions.values()]
     leaderless = [f"{name}-{part.id}" for name, part in every if part.leader < 0]
     behind = [f"{name}-{part.id}" for name, part in every if len(part.isrs) < len(part.replicas)]
     if leaderless:
         stuck = [(name, part.id) for name, part in every if part.leader < 0 and not running.isdisjoint(part.replicas)]
-        hint = "start the brokers they are on"
+        hint = "start the brokers that host them"
         if stuck:
             hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
         yield Finding("partitions", Status.FAIL, f"without a leader: {some(leaderless)}", hint)
     if behind:
         yield Finding(
-            "partitions", Status.WARN, f"replicas out of sync: {some(behind)}", "look at the brokers they are on"
+            "partitions", Status.WARN, f"replicas out of sync: {some(behind)}", "check the brokers that host them"
         )
     if not leaderless and not behind:
-        yield Finding("partitions", Status.OK, f"{len(every)}, all led and in sync")
+        yield Finding("partitions", Status.OK, f"{len(every)}, all with a leader and in sync")
     offsets = topics.get(OFFSETS_TOPIC)
     if offsets is not None and brokers >= REPLICAS_WANTED:
         fewest = min((len(part.replicas) for part in offsets.partitions.values()), default=REPLICAS_WANTED)
@@ -179,7 +176,7 @@ def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> It
             "replication",
             f"{OFFSETS_TOPIC} has {fewest} replicas on {brokers} brokers",
             None if fewest >= REPLICAS_WANTED else Status.WARN,
-            "groups stop with the one broker: raise its replication",
+            "one broker failure can stop consumer groups: raise the topic's replication factor",
         )
 
 
@@ -189,7 +186,7 @@ def single_replicas(topics: Any, brokers: int) -> Iterator[Finding]:
         name for name, topic in topics.items() if any(len(part.replicas) == 1 for part in topic.partitions.values())
     ]
     if single and brokers > 1:
-        hint = "they stop with their broker and are lost with its disk: add replicas with `moldau reassign`"
+        hint = "they go offline with their broker and are lost with its disk: add replicas with `moldau reassign`"
         yield Finding("replication", Status.WARN, f"topics with one replica on {brokers} brokers: {some(single)}", hint)
 
 
@@ -216,13 +213,13 @@ def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator
     """Compacted topics whose tombstones and transaction markers are kept for a replica that is out of sync."""
     if compacted:
         ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
-        found = f"held up in {some(list(compacted))}: tombstones and transaction markers stay until all are in sync"
+        found = f"delayed in {some(list(compacted))}: tombstones and transaction markers stay until all are in sync"
         hint = f"bring back broker {ids}, or move its replicas away with `moldau reassign plan --without ID`"
         yield Finding("compaction", Status.WARN, found, hint)
 
 
 def log_dirs(connection: Connection) -> Finding:
-    """Whether the brokers can write. Who may not describe the cluster learns nothing."""
+    """Check that the brokers can write. Skipped without the permission to describe the cluster."""
     check = "log directories"
     try:
         found = log_directories(replace(connection, timeout_s=min(connection.timeout_s, STEP_S)))
@@ -230,8 +227,8 @@ def log_dirs(connection: Connection) -> Finding:
         return Finding(check, Status.SKIPPED, str(error))
     trouble = disk_trouble(found)
     if trouble is not None:
-        return Finding(check, Status.FAIL, str(trouble), "make room there, or delete topics and shorten retention")
-    return Finding(check, Status.OK, f"{len(found)}, all with room")
+        return Finding(check, Status.FAIL, str(trouble), "free disk space, delete topics, or shorten retention")
+    return Finding(check, Status.OK, f"{len(found)}, all with free space")
 
 
 def some(names: Sequence[str], most: int = 5) -> str:
@@ -240,11 +237,11 @@ def some(names: Sequence[str], most: int = 5) -> str:
     return ", ".join(sorted(names)[:most]) + (f" and {more} more" if more > 0 else "")
 
 
-# -- a record there and back
+# -- round trip
 
 
 def round_trip(connection: Connection) -> Iterator[Finding]:
-    """Make a topic, write a record, read it, delete the topic. The broker's time is on the record."""
+    """Create a topic, produce and consume a record, and delete the topic. The record carries the broker's time."""
     name = f"{PREFIX}{uuid.uuid4().hex[:12]}"
     admin = Cluster(connection)
     try:
@@ -270,7 +267,7 @@ def _there_and_back(connection: Connection, topic: str) -> Iterator[Finding]:
     producer.flush(connection.timeout_s)
     stored_ms = time.time() * 1000
     if failures != [None]:
-        found = failures[0].str() if failures else "no answer in time"
+        found = failures[0].str() if failures else "no response in time"
         yield Finding("produce", Status.FAIL, found, "the broker's log may say more")
         return
     yield Finding("produce", Status.OK, f"acknowledged by all after {stored_ms - sent_ms:.1f} ms")
@@ -282,7 +279,7 @@ def _there_and_back(connection: Connection, topic: str) -> Iterator[Finding]:
         consumer.close()
     problem = None if message is None else message.error()
     if message is None or problem is not None:
-        found = "nothing came in time" if problem is None else problem.str()
+        found = "no record arrived in time" if problem is None else problem.str()
         yield Finding("consume", Status.FAIL, found, "the broker's log may say more")
         return
     yield Finding("consume", Status.OK, "the record came back")
@@ -290,11 +287,13 @@ def _there_and_back(connection: Connection, topic: str) -> Iterator[Finding]:
 
 
 def skew(after_ms: float, took_ms: float) -> Finding:
-    """The broker's clock against ours: it stamped the record `after_ms` our sending, which took `took_ms` in all."""
+    """Estimate clock skew: the broker's timestamp is `after_ms` after the start of a send that took `took_ms`."""
     off_ms = after_ms if after_ms < 0 else max(0.0, after_ms - took_ms)
     size_ms = abs(off_ms)
     problem = Status.FAIL if size_ms > SKEW_FAIL_MS else Status.WARN if size_ms > SKEW_WARN_MS else None
     found = f"within {max(took_ms, size_ms):.0f} ms of this machine's"
     if problem is not None:
         found = f"{size_ms / 1000:.1f} s {'behind' if off_ms < 0 else 'ahead of'} this machine's"
-    return graded("broker's clock", found, problem, "look-ups by time and retention go wrong: synchronise both clocks")
+    return graded(
+        "broker's clock", found, problem, "this affects timestamp lookups and retention: synchronise the clocks"
+    )

@@ -1,4 +1,4 @@
-"""What `moldau doctor` says: one finding for each thing it looked at, and what they come to. Pure."""
+"""The results of the checks of `moldau doctor`, their text form, and the exit code."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from moldau.cli.errors import Exit
 
 class Status(Enum):
     OK = "ok"
-    WARN = "warn"  # it works, and could be better
-    FAIL = "fail"  # it does not work, or will not for long
-    SKIPPED = "skipped"  # it could not be looked at
+    WARN = "warn"  # works, but could be better
+    FAIL = "fail"  # does not work, or will stop working soon
+    SKIPPED = "skipped"  # could not be checked
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """`check` names what was looked at, `found` says what is there, `hint` what to do about it."""
+    """The result of one check: `found` is what was observed, `hint` the suggested fix."""
 
     check: str
     status: Status
@@ -31,18 +31,18 @@ class Finding:
 
 
 def graded(check: str, found: str, problem: Status | None, hint: str) -> Finding:
-    """A finding that is fine without a problem, and says what to do with one."""
+    """An OK finding if `problem` is None; otherwise one with that status and the hint."""
     return Finding(check, Status.OK, found) if problem is None else Finding(check, problem, found, hint)
 
 
 def exit_code(findings: Iterable[Finding], *, strict: bool) -> Exit:
-    """CHECK_FAILED where something failed; with `strict`, warnings count too."""
+    """CHECK_FAILED if a check failed; with `strict`, also if one warned."""
     bad = {Status.FAIL, Status.WARN} if strict else {Status.FAIL}
     return Exit.CHECK_FAILED if any(each.status in bad for each in findings) else Exit.OK
 
 
 def lines(findings: Sequence[Finding]) -> Iterator[str]:
-    """For people: each finding, below it what to do, at the end how many of each kind."""
+    """The text form: each finding with its hint, then the count for each status."""
     width = max((len(each.check) for each in findings), default=0)
     for each in findings:
         yield f"{each.status.value:<7}  {each.check:<{width}}  {each.found}"

@@ -1,6 +1,6 @@
-"""Whether this machine is good for a broker: Python, libraries, descriptors, memory, clock, disk.
+"""The machine checks of `moldau doctor`: Python, libraries, file descriptors, memory, clock and disk.
 
-Every check is a function of what it looks at, so that tests can show it a bad machine.
+The checks take their observations as arguments, so that tests can simulate a bad machine.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ SYNCS, SYNC_LIMIT_S = 30, 2.0
 SYNC_BYTES = 4096
 NOT_SYNCHRONISED = 5  # adjtimex(2): TIME_ERROR
 
-# Where records would not survive, or where locks and syncs mean little.
+# File systems that lose data at a restart, and those with weak lock and fsync guarantees.
 IN_MEMORY = frozenset({"tmpfs", "ramfs", "devtmpfs"})
 REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "fuse.sshfs", "9p", "ceph", "glusterfs"})
 LIBRARIES = ("click", "confluent-kafka", "cramjam", "google-crc32c", "msgspec", "rich", "uvloop")
 
 
 def machine(data_dir: str) -> Iterator[Finding]:
-    """Everything about this machine; `data_dir` is where a broker's data is or would be."""
+    """Run all machine checks. `data_dir` need not exist yet."""
     yield versions()
     yield python(sys.base_prefix, sysconfig.get_config_var("CONFIG_ARGS") or "", sys.platform)
     yield event_loop()
@@ -68,9 +68,9 @@ def versions() -> Finding:
 
 
 def python(base: str, arguments: str, system: str) -> Finding:
-    """Whether the interpreter was built with optimisations: without them everything takes half as long again.
+    """Check that the interpreter was built with optimisations: without them it is about 1.5 times slower.
 
-    Distributions build theirs so without saying it in the arguments of `configure`.
+    Distributions optimise their builds without recording that in the `configure` arguments.
     """
     of_distribution = base == "/usr" or system != "linux"
     optimised = "--enable-optimizations" in arguments or of_distribution
@@ -78,7 +78,7 @@ def python(base: str, arguments: str, system: str) -> Finding:
         "python",
         f"{sys.executable}, {'built with' if optimised else 'built without'} optimisations",
         None if optimised else Status.WARN,
-        "a broker on it takes half as long again: use the distribution's Python, or build with "
+        "a broker is about 1.5 times slower on it: use the distribution's Python, or build with "
         "--enable-optimizations --with-lto (pyenv: PYTHON_CONFIGURE_OPTS)",
     )
 
@@ -106,9 +106,9 @@ def descriptors(soft: int, hard: int) -> Finding:
     endless = hard == resource.RLIM_INFINITY
     return graded(
         "descriptors",
-        f"at most {'unlimited' if endless else hard} ({soft} without asking)",
+        f"at most {'unlimited' if endless else hard} ({soft} by default)",
         None if endless or hard >= FILES_WANTED else Status.WARN,
-        f"connections and segments each hold one: allow {FILES_WANTED} or more (LimitNOFILE=, ulimit -n)",
+        f"each connection and segment needs one: allow {FILES_WANTED} or more (LimitNOFILE=, ulimit -n)",
     )
 
 
@@ -117,17 +117,17 @@ def memory(table: Path) -> Finding:
         rows = dict(line.split(":", 1) for line in table.read_text().splitlines())
         available = int(rows["MemAvailable"].split()[0]) * 1024
     except (OSError, KeyError, ValueError, IndexError):
-        return Finding("memory", Status.SKIPPED, "this system does not say how much is free")
+        return Finding("memory", Status.SKIPPED, "this system does not report its available memory")
     return graded(
         "memory",
         f"{size(available)} available",
         None if available >= MEMORY_WANTED else Status.WARN,
-        "the page cache makes reading fast: leave it some memory",
+        "fast reads depend on the page cache: leave memory free for it",
     )
 
 
 def clock_state() -> int | None:
-    """What adjtimex(2) says of the kernel's clock; None where there is none."""
+    """The clock state from adjtimex(2); None if the system lacks that call."""
     try:
         return int(ctypes.CDLL(None, use_errno=True).adjtimex(ctypes.create_string_buffer(256)))
     except AttributeError:
@@ -136,12 +136,12 @@ def clock_state() -> int | None:
 
 def clock(state: int | None) -> Finding:
     if state is None or state < 0:
-        return Finding("clock", Status.SKIPPED, "this system does not say whether its clock is synchronised")
+        return Finding("clock", Status.SKIPPED, "this system does not report whether its clock is synchronised")
     return graded(
         "clock",
         "not synchronised" if state == NOT_SYNCHRONISED else "synchronised",
         Status.WARN if state == NOT_SYNCHRONISED else None,
-        "timestamps and retention go by it: run chrony, ntpd or systemd-timesyncd",
+        "timestamps and retention depend on it: run chrony, ntpd or systemd-timesyncd",
     )
 
 
@@ -149,7 +149,7 @@ def clock(state: int | None) -> Finding:
 
 
 def disk(data_dir: Path) -> Iterator[Finding]:
-    """Room, file system and speed of syncs where the data is; where it will be, of what is there already."""
+    """Check free space, file system and fsync latency of the data directory, or of its nearest existing parent."""
     place = data_dir.absolute()
     while not place.is_dir():
         place = place.parent
@@ -163,38 +163,41 @@ def disk(data_dir: Path) -> Iterator[Finding]:
         try:
             yield syncs(place, measure(place))
         except OSError as error:
-            yield Finding("sync", Status.FAIL, f"{place}: {error.strerror or error}", "no broker can write there")
+            yield Finding("sync", Status.FAIL, f"{place}: {error.strerror or error}", "a broker cannot write there")
 
 
 def writable(place: Path, data_dir: Path) -> Finding:
-    what = str(data_dir) if place == data_dir.absolute() else f"{data_dir} (not there yet)"
+    what = str(data_dir) if place == data_dir.absolute() else f"{data_dir} (does not exist yet)"
     problem = None if os.access(place, os.W_OK | os.X_OK) else Status.WARN
-    return graded("data directory", what, problem, f"this user may not write to {place}: the broker's has to")
+    return graded("data directory", what, problem, f"this user cannot write to {place}; the broker's user must")
 
 
 def room(place: Path, free: int) -> Finding:
     problem = Status.FAIL if free < FREE_NEEDED else Status.WARN if free < FREE_WANTED else None
     return graded(
-        "disk space", f"{size(free)} free at {place}", problem, "bound topics by retention, or give more room"
+        "disk space",
+        f"{size(free)} free at {place}",
+        problem,
+        "limit topics with retention settings, or add disk space",
     )
 
 
 def file_system(place: Path, kind: str) -> Finding:
     if not kind:
-        return Finding("file system", Status.SKIPPED, "this system does not say what it is")
+        return Finding("file system", Status.SKIPPED, "this system does not report the type")
     if kind in IN_MEMORY:
-        return Finding("file system", Status.WARN, kind, f"{place} is memory: nothing there survives a restart")
-    hint = "locks and syncs over a network promise little: use a local disk"
+        return Finding("file system", Status.WARN, kind, f"{place} is in memory: its data is lost at a reboot")
+    hint = "locks and fsync are unreliable on network file systems: use a local disk"
     return graded("file system", kind, Status.WARN if kind in REMOTE else None, hint)
 
 
 def sync_method(kind: str, *, kernel_reports: bool) -> Finding:
-    """How a broker would bring many files to the disk there, unless its settings say otherwise."""
+    """The method that a broker would use by default to sync many files there."""
     return Finding("sync method", Status.OK, str(choose(kind, kernel_reports=kernel_reports)))
 
 
 def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
-    """Milliseconds that a synced append of a page takes, the median of some. Raises OSError."""
+    """The median latency in ms of appending and syncing one page. Raises OSError."""
     took: list[float] = []
     with tempfile.TemporaryFile(dir=place) as file:
         begun = now()
@@ -209,14 +212,14 @@ def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
 def syncs(place: Path, took_ms: float) -> Finding:
     found = f"{took_ms:.2f} ms for a synced append at {place}"
     if took_ms < SYNC_UNREAL_MS:
-        return Finding("sync", Status.WARN, found, "no disk is that quick: is this one in memory, or ignoring syncs?")
+        return Finding("sync", Status.WARN, found, "too fast for a disk: it may be in memory or ignore fsync")
     problem = Status.FAIL if took_ms > SYNC_BAD_MS else Status.WARN if took_ms > SYNC_SLOW_MS else None
     hint = "acks=all waits for it: use a better disk, or moldau.durability=page-cache, which is Kafka's own behaviour"
     return graded("sync", found, problem, hint)
 
 
 def size(count: int) -> str:
-    """1.5 GiB."""
+    """A byte count as text, such as 1.5 GiB."""
     value, units = float(count), ["TiB", "GiB", "MiB", "KiB", "B"]
     while value >= 1024 and len(units) > 1:
         value /= 1024

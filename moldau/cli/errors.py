@@ -1,7 +1,4 @@
-"""What a failed command says and how it exits. Nobody sees a traceback for something they can put right.
-
-0 ok · 1 error · 2 usage · 3 not found · 4 denied · 5 timeout, or no broker answers · 6 a check failed
-"""
+"""Maps exceptions to error messages, hints and exit codes. Errors that a user can fix never show a traceback."""
 
 from __future__ import annotations
 
@@ -22,6 +19,9 @@ from moldau.client.errors import (
     Unreachable,
 )
 from moldau.core.base.errors import ConfigError, InvariantBroken, KafkaError, MoldauError, StorageError
+
+# The environment variable that makes unexpected errors print their traceback.
+TRACEBACK = "MOLDAU_TRACEBACK"
 
 
 class Exit(IntEnum):
@@ -45,13 +45,13 @@ class CliError(Exception):
         self.code = code
 
 
-# Kafka's codes, and librdkafka's own (negative): its documentation of rd_kafka_resp_err_t.
+# Kafka's error codes, and librdkafka's negative ones (see rd_kafka_resp_err_t).
 _NOT_FOUND = frozenset({3, 69, 91, 100, -188})
 _DENIED = frozenset({29, 30, 31, 53, 58, 65, -169})
 NOT_REACHED = frozenset({-185, -187, -195})
 _TIMEOUT = NOT_REACHED | {7, -166, -192}
 _LOGIN = frozenset({58, -169})
-_USAGE = frozenset({-186})  # _INVALID_ARG: a client setting that cannot be
+_USAGE = frozenset({-186})  # _INVALID_ARG: an invalid client setting
 
 _TOO_LARGE = 10
 _INVALID_TOPIC = 17
@@ -59,47 +59,49 @@ _NO_AUTHORIZER = 54
 _TLS = -181
 _UNKNOWN_PARTITION = -190
 _RESOLVE = -193
-# LEADER_NOT_AVAILABLE, COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR; of librdkafka, what it says of partitions whose
-# leader it cannot reach: _UNKNOWN_PARTITION, _DESTROY.
+# LEADER_NOT_AVAILABLE, COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR, and librdkafka's codes for an unreachable
+# leader: _UNKNOWN_PARTITION, _DESTROY.
 _NOT_SERVED = frozenset({5, 15, 56, _UNKNOWN_PARTITION, -197})
 
-_HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP names another address"
-# Clients are made only once a connection opens.
-_HINT_TLS_OR_LOGIN = "something listens there; if it wants TLS or a login, --command-config FILE gives them"
-_HINT_LONGER_TIMEOUT = "--timeout SECONDS waits longer; `moldau doctor -b HOST:PORT` looks for what is wrong"
+_HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
+# A client is created only after a TCP connection has succeeded.
+_HINT_TLS_OR_LOGIN = (
+    "the port is open; if the listener requires TLS or SASL, pass client settings with --command-config FILE"
+)
+_HINT_LONGER_TIMEOUT = "--timeout SECONDS waits longer; `moldau doctor -b HOST:PORT` diagnoses the cluster"
 _HINT_ADVERTISED = (
-    "start that broker if it does not run; else set its advertised.listeners to an address that its clients can reach. "
-    "`moldau doctor -b HOST:PORT` tries them all"
+    "start that broker if it is down, or set its advertised.listeners to an address that its clients can reach. "
+    "`moldau doctor -b HOST:PORT` checks all brokers"
 )
 _HINT_QUORUM = "more than half of the controllers must be running and reach each other: start those that are down"
 _HINT_CERTIFICATE_NAMES = (
-    "issue the broker a certificate that names this address too (`moldau cert issue --help`), or set "
-    "advertised.listeners to an address that its certificate names"
+    "issue a broker certificate that also contains this address (`moldau cert issue --help`), or set "
+    "advertised.listeners to an address in its certificate"
 )
-_HINT_FREE_SPACE = "make room on that disk, or delete topics and shorten their retention: `moldau topic --help`"
+_HINT_FREE_SPACE = "free space on that disk, or delete topics and shorten their retention: `moldau topic --help`"
 _HINT_CREDENTIALS = (
     "check sasl.mechanism, sasl.username and sasl.password: in the file of --command-config, a profile, or -X"
 )
 _HINT_RIGHTS = (
-    "an administrator grants rights with `moldau acl create` and sees what decides with `moldau acl explain`; "
-    "--command-config FILE gives another login"
+    "an administrator can grant access with `moldau acl create` and check it with `moldau acl explain`; "
+    "--command-config FILE selects other credentials"
 )
 _HINT_TLS = (
-    "security.protocol has to be the listener's; ssl.truststore.location (PEM) says whom to trust; certificates have "
-    "to name the advertised address"
+    "security.protocol must match the listener; ssl.truststore.location (PEM) must contain the CA; the broker's "
+    "certificate must contain the advertised address"
 )
-_HINT_RECORD_SIZE = "-X message.max.bytes=N lets larger records out, max.message.bytes of the topic lets them in"
-_HINT_TOPIC_NAME = "names of topics are up to 249 letters, digits, dots, _ and -; patterns are not taken"
+_HINT_RECORD_SIZE = "raise -X message.max.bytes=N for the client, and max.message.bytes for the topic"
+_HINT_TOPIC_NAME = "a topic name has up to 249 letters, digits, dots, _ and -; patterns are not supported"
 _HINT_AUTHORIZER = (
-    "every client may do everything; for ACLs, set on every broker "
+    "no authorizer is configured, so every client may do everything; to use ACLs, set on every broker "
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 )
 _HINT_PARTITIONS = "`moldau topic describe NAME` shows its partitions, and which of them have no leader"
-_HINT_LIST = "`moldau topic list` and `moldau group list` show what is there"
+_HINT_LIST = "`moldau topic list` and `moldau group list` show what exists"
 
 
 def describe(error: BaseException) -> CliError | None:
-    """The error as a person should see it; None for what is a bug of ours."""
+    """The message, hint and exit code for an exception; None if it indicates a bug in Moldau."""
     if isinstance(error, CliError):
         return error
     if isinstance(error, AdvertisedUntrusted):
@@ -109,7 +111,7 @@ def describe(error: BaseException) -> CliError | None:
     if isinstance(error, NoQuorum):
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_QUORUM)
     if isinstance(error, NoAddress):
-        return CliError(str(error), code=Exit.USAGE, hint="a port alone is one of this machine")
+        return CliError(str(error), code=Exit.USAGE, hint="a port alone means localhost:PORT")
     if isinstance(error, NotServed):
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_TLS_OR_LOGIN)
     if isinstance(error, Unreachable):
@@ -126,7 +128,7 @@ def describe(error: BaseException) -> CliError | None:
         return CliError(str(error), code=Exit.USAGE)
     if isinstance(error, (StorageError, OSError)):
         return CliError(str(error))
-    if isinstance(error, UnicodeEncodeError):  # a byte of the command line that is no text
+    if isinstance(error, UnicodeEncodeError):  # an argument with bytes that are not valid UTF-8
         return CliError(f"{error.object[:80]!r} is not UTF-8 text", code=Exit.USAGE)
     if isinstance(error, KafkaError):
         return _from_kafka(error.code, error.message or error.code.name)
@@ -137,7 +139,7 @@ def describe(error: BaseException) -> CliError | None:
 
 
 def needs_diagnosis(error: BaseException) -> bool:
-    """Whether the error says only that a cluster did not serve us, and not why."""
+    """Whether the error only says that the cluster is unavailable, without the cause."""
     if isinstance(error, Unreachable):
         return not isinstance(error, NoAddress | NotListening | NotServed | AdvertisedUnreachable)
     code = error.code if isinstance(error, KafkaError) else (kafka_error(error) or (0,))[0]
@@ -145,7 +147,7 @@ def needs_diagnosis(error: BaseException) -> bool:
 
 
 def kafka_error(error: BaseException) -> tuple[int, str] | None:
-    """(code, text) of confluent-kafka's exceptions, without importing it when nobody has."""
+    """(code, text) of a confluent-kafka exception, otherwise None. It does not import that library."""
     library = sys.modules.get("confluent_kafka")
     if library is None or not isinstance(error, library.KafkaException) or not error.args:
         return None

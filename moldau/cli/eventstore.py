@@ -1,4 +1,4 @@
-"""`moldau eventstore`: streams of events from the command line, and projections as processes."""
+"""`moldau eventstore`: create event stores, append and read events, and run projections."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from moldau.cli.errors import CliError, Exit
+from moldau.cli.errors import TRACEBACK, CliError, Exit
 from moldau.cli.interrupts import interrupted_by_signals
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import emit_object, emit_rows, message
-from moldau.cli.user_objects import TRACEBACK, find_object
+from moldau.cli.user_objects import find_object
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
 
@@ -33,9 +33,9 @@ SHOWN_MAX = 200  # characters of a rejected event in the error message
 COLUMNS = ("stream", "version", "time", "type", "data")
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def eventstore() -> None:
-    """Create, read and write event stores, and keep their views."""
+    """Create, read and append to event stores, and run projections."""
 
 
 def _run(work: Coroutine[Any, Any, T]) -> T:
@@ -45,11 +45,11 @@ def _run(work: Coroutine[Any, Any, T]) -> T:
 
 @eventstore.command()
 @click.argument("topic")
-@click.option("--partitions", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Fixed for good.")
+@click.option("--partitions", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Cannot be changed.")
 @client_overrides
 @connection_options
 def create(connection: Connection, topic: str, partitions: int) -> None:
-    """Make a topic whose events have versions."""
+    """Create the topic of an event store."""
     from moldau.eventstore.native import TopicLog
 
     async def work() -> int:
@@ -62,20 +62,20 @@ def create(connection: Connection, topic: str, partitions: int) -> None:
 
     there = _run(work())
     if there != partitions:
-        raise CliError(f"{topic} is there already, with {there} partitions; that cannot be changed")
+        raise CliError(f"{topic} already exists with {there} partitions; that cannot be changed")
     message(f"{topic} is ready for events")
 
 
 @eventstore.command()
 @click.argument("topic")
 @click.argument("stream", required=False)
-@click.option("--after", type=click.IntRange(0), default=0, help="Only events behind this version of the stream.")
-@click.option("--limit", type=click.IntRange(1), default=1000, show_default=True, help="As many events at most.")
+@click.option("--after", type=click.IntRange(0), default=0, help="Only events after this stream version.")
+@click.option("--limit", type=click.IntRange(1), default=1000, show_default=True, help="The most events to show.")
 @output_option
 @client_overrides
 @connection_options
 def read(connection: Connection, topic: str, stream: str | None, after: int, limit: int, output: str) -> None:
-    """Show events: of one STREAM, or all."""
+    """Show the events of one STREAM, or of all streams."""
     found = _run(_read(connection, topic, stream, after, limit + 1))
     emit_rows(output, COLUMNS, [_row(event) for event in found[:limit]])
     if len(found) > limit:
@@ -122,15 +122,17 @@ def _row(event: Stored) -> dict[str, Any]:
 @click.argument("topic")
 @click.argument("stream")
 @click.argument("events", metavar="EVENT...", nargs=-1, required=True)
-@click.option("--expected", type=click.IntRange(0), required=True, help="The version the stream is at; 0: a new one.")
-@click.option("--id", "id", help="Made again with the same id, an append changes nothing.")
+@click.option("--expected", type=click.IntRange(0), required=True, help="The stream's current version; 0 if it is new.")
+@click.option("--id", "id", help="An idempotency key: repeating an append with the same id changes nothing.")
 @output_option
 @client_overrides
 @connection_options
 def append(
     connection: Connection, topic: str, stream: str, events: tuple[str, ...], expected: int, id: str | None, output: str
 ) -> None:
-    """Append events to a stream, all or none. An EVENT is a JSON object whose "type" names it.
+    """Append events to a stream atomically.
+
+    Each EVENT is a JSON object with a "type" field.
 
     \b
     Example:
@@ -174,7 +176,7 @@ def _payload(text: str) -> Payload:
             return Payload(event["type"], data)
         reason = ""
     shown = text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
-    raise CliError(f'{shown} is no JSON object with a "type"{reason}', code=Exit.USAGE)
+    raise CliError(f'{shown} is not a JSON object with a "type"{reason}', code=Exit.USAGE)
 
 
 def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:
@@ -186,19 +188,19 @@ def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:
 @eventstore.command()
 @click.argument("projection", metavar="MODULE:PROJECTION")
 @click.argument("store", metavar="MODULE:STORE")
-@click.option("--database", required=True, envvar="MOLDAU_DATABASE", help="Its address, as SQLAlchemy has it.")
-@click.option("--once", is_flag=True, help="End when the view has all events that are there now.")
-@click.option("--rebuild", is_flag=True, help="Empty the view's tables first, and begin with the first event.")
+@click.option("--database", required=True, envvar="MOLDAU_DATABASE", help="The SQLAlchemy URL of the database.")
+@click.option("--once", is_flag=True, help="Exit when the view has caught up.")
+@click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
 @click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
 @client_overrides
 @connection_options
 def project(
     connection: Connection, projection: str, store: str, database: str, once: bool, rebuild: bool, skip_deleted: bool
 ) -> None:
-    """Keep a view of a store's events in a SQL database.
+    """Run a projection that keeps a SQL view up to date.
 
-    MODULE is found from the current directory. The store's own connection does not count, -b and the others do.
-    A rebuild that was interrupted goes on when the command runs again without --rebuild.
+    MODULE is imported from the current directory. The connection options replace the store's own connection. To resume
+    an interrupted rebuild, run the command again without --rebuild.
 
     \b
     Example:
@@ -218,13 +220,13 @@ def project(
                 await view.run(events, database, once=once, rebuild=rebuild, progress=told, skip_deleted=skip_deleted)
             except MoldauError:
                 raise
-            except Exception as error:  # noqa: BLE001 - of a handler, which is not ours
+            except Exception as error:  # noqa: BLE001 - raised by the user's handler
                 if os.environ.get(TRACEBACK):
                     traceback.print_exception(error)
                 where = ", ".join(getattr(error, "__notes__", [f"projection {view.name}"]))
                 raise CliError(
                     f"{where}: {type(error).__name__}: {error}",
-                    hint=f"mend the handler and run it again: it goes on with this event. {TRACEBACK}=1 shows more",
+                    hint=f"fix the handler and run again: it resumes at this event. {TRACEBACK}=1 shows more",
                 ) from None
 
     try:
@@ -236,7 +238,7 @@ def project(
 
 
 class _Told:
-    """Says now and then how far a view is."""
+    """Prints a projection's progress every few seconds."""
 
     def __init__(self) -> None:
         self._due_s = time.monotonic() + TOLD_EVERY_S

@@ -1,7 +1,7 @@
-"""Which records `consume` shows: globs over key, value and headers. Pure.
+"""The record filters of `consume`: glob patterns for keys, values and headers.
 
-A glob is the shell's: * any text, ? one byte, [abc] one of them, [!abc] none of them. It must match the whole; a null
-key or value matches no glob.
+Globs follow the shell: * is any text, ? one byte, [abc] one of these, [!abc] none of these. A glob must match the whole
+content. A null key or value matches no glob.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ Keep = Callable[[Any], bool]
 
 
 def compile_filters(keys: Iterable[str], values: Iterable[str], headers: Iterable[tuple[str, str]]) -> Keep | None:
-    """A function from message to whether it is kept, or None when everything is.
+    """A predicate for records, or None if there are no filters.
 
-    Globs of one kind are alternatives; a record must pass each kind that is given.
+    Globs of one kind are alternatives; a record must match each kind that is given.
     """
     checks: list[Keep] = []
     if key_glob := _any_of(keys):

@@ -1,8 +1,8 @@
-r"""How `consume` shows a record: the format language of -f, and the JSON form. Pure.
+r"""The output of `consume`: the format strings of -f, and JSON. Each batch is flushed, so that a tail is live.
 
     %t topic      %p partition   %o offset      %T timestamp in ms   %h headers as k=v,k=v
     %k key        %v value       %K key length  %V value length      %% a percent sign
-    \n \t \r \0 \\ \xHH          the characters they are everywhere
+    \n \t \r \0 \\ \xHH          the usual escapes
 
 A null key or value prints as nothing; its length is -1.
 """
@@ -10,8 +10,8 @@ A null key or value prints as nothing; its length is -1.
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Callable
-from typing import Any, Protocol
+from collections.abc import Callable, Sequence
+from typing import Any, BinaryIO, Protocol
 
 import msgspec
 
@@ -19,11 +19,11 @@ from moldau.client.headers import headers_of
 
 
 class JsonText(bytes):
-    """A key or value that is JSON: in the JSON form of a record it stands as it is, not as a text."""
+    """A key or value that is JSON. It is embedded in a record's JSON form, not quoted as a string."""
 
 
 class Message(Protocol):
-    """What is needed of a confluent-kafka Message."""
+    """The methods of confluent-kafka's Message that are used here."""
 
     def topic(self) -> str | None: ...
     def partition(self) -> int | None: ...
@@ -40,7 +40,7 @@ _ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
 
 
 def compile_format(text: str) -> Show:
-    """A function from message to the bytes to write. Raises ValueError for what is not in the language."""
+    """A function that formats a record as bytes. Raises ValueError for an invalid format string."""
     parts: list[bytes | Show] = []
     for piece in _pieces(text):
         if isinstance(piece, bytes) and parts and isinstance(parts[-1], bytes):
@@ -90,7 +90,7 @@ def _pieces(text: str) -> list[bytes | Show]:
         elif code in _ESCAPES:
             pieces.append(_ESCAPES[code])
         else:
-            raise ValueError(f"\\{code} is not in the format language")
+            raise ValueError(f"\\{code} is not a valid escape in a format")
     return pieces
 
 
@@ -98,7 +98,7 @@ def _field(code: str) -> bytes | Show:
     if code == "%":
         return b"%"
     if code not in _FIELDS:
-        raise ValueError(f"%{code} is not in the format language")
+        raise ValueError(f"%{code} is not a valid field in a format")
     return _FIELDS[code]
 
 
@@ -110,7 +110,7 @@ def _hex(digits: str) -> bytes:
 
 
 def _no_hex(digits: str) -> bytes:
-    raise ValueError(f"\\x{digits} is not in the format language")
+    raise ValueError(f"\\x{digits} is not a valid escape in a format")
 
 
 def _joined(parts: list[bytes | Show]) -> Show:
@@ -160,3 +160,42 @@ def _put(target: dict[str, Any], name: str, content: bytes | None) -> None:
         target[name] = None if content is None else content.decode()
     except UnicodeDecodeError:
         target[f"{name}_base64"] = b64encode(content or b"").decode()
+
+
+class FormatSink:
+    """Writes records by a format string. Raises ValueError if `form` is invalid."""
+
+    def __init__(self, out: BinaryIO, form: str) -> None:
+        self._out = out
+        self._show = compile_format(form)
+
+    def write(self, batch: Sequence[Any]) -> None:
+        self._out.write(b"".join(map(self._show, batch)))
+        self._out.flush()
+
+    def close(self) -> None:
+        self._out.flush()
+
+
+class JsonSink:
+    """Writes records as one JSON object per line, or as one JSON array."""
+
+    def __init__(self, out: BinaryIO, *, as_list: bool) -> None:
+        self._out = out
+        self._encode = msgspec.json.Encoder().encode
+        self._as_list = as_list
+        self._empty = True
+
+    def write(self, batch: Sequence[Any]) -> None:
+        lines = [self._encode(as_json(message)) for message in batch]
+        if self._as_list:
+            self._out.write((b"[\n" if self._empty else b",\n") + b",\n".join(lines))
+        else:
+            self._out.write(b"\n".join(lines) + b"\n")
+        self._empty = False
+        self._out.flush()
+
+    def close(self) -> None:
+        if self._as_list:
+            self._out.write(b"[]\n" if self._empty else b"\n]\n")
+        self._out.flush()

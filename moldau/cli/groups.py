@@ -1,7 +1,4 @@
-"""`moldau group`: consumer groups, their members, their lag, and where they go on.
-
-The asking is `moldau.client.admin`'s, what --to means is `reset`'s.
-"""
+"""`moldau group`: consumer groups, their members, lag and committed offsets."""
 
 from __future__ import annotations
 
@@ -13,8 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.bounds import bounds_of
-from moldau.cli.early_times import warn_of_early_time
+from moldau.cli.bounds import bounds_of, warn_of_early_time
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
@@ -27,11 +23,11 @@ from moldau.core.base.text import decode_text
 if TYPE_CHECKING:
     from moldau.client.wire_admin import ConsumerMember
 
-CONSUMER = "consumer"  # the kind of KIP-848 groups
+CONSUMER = "consumer"  # the type of KIP-848 groups
 UNKNOWN = "unknown"
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def group() -> None:
     """List, describe, reset and delete consumer groups."""
 
@@ -41,11 +37,11 @@ def group() -> None:
 @connection_options
 @output_option
 def list_groups(connection: Connection, output: str) -> None:
-    """List the groups."""
+    """List consumer groups."""
     from moldau.client.wire_admin import group_states
 
     items = Cluster(connection).groups()
-    # The client library has no words for some states of KIP-848 groups.
+    # librdkafka has no names for some states of KIP-848 groups.
     states = group_states(connection) if any(item.state == UNKNOWN for item in items) else {}
     rows = [{"name": item.name, "state": states.get(item.name, item.state), "type": item.kind} for item in items]
     emit_rows(output, ("name", "state", "type"), rows)
@@ -57,7 +53,7 @@ def list_groups(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, name: str) -> None:
-    """Show members, what they are assigned, and per partition committed offset, end and lag."""
+    """Show a group's members, assignments, offsets and lag."""
     cluster = Cluster(connection)
     item = described(connection, cluster, name)
     emit_object(output, item, lambda: _page(item))
@@ -69,7 +65,7 @@ def describe(connection: Connection, output: str, name: str) -> None:
 @connection_options
 @output_option
 def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
-    """Show the lag of each group, the one that is furthest behind first."""
+    """Show the lag of each group, largest first."""
     cluster = Cluster(connection)
     rows = []
     for name in names or [item.name for item in cluster.groups()]:
@@ -90,12 +86,12 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
 
 @group.command()
 @click.argument("name")
-@click.option("--to", "target", metavar="WHERE", help="Where to go on (see above).")
+@click.option("--to", "target", metavar="WHERE", help="The new offset (see above).")
 @click.option(
     "--from-file",
     type=click.Path(exists=True, dir_okay=False),
     metavar="FILE",
-    help="Take the offsets from lines of TOPIC,PARTITION,OFFSET instead.",
+    help="Read the offsets from lines of TOPIC,PARTITION,OFFSET.",
 )
 @click.option(
     "-t",
@@ -103,24 +99,24 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
     "topics",
     multiple=True,
     metavar="TOPIC[:P,...]",
-    help="Only this topic, or these partitions of it; may be repeated. Else all the group has committed to.",
+    help="Only this topic or these partitions; may be repeated.  [default: all with a committed offset]",
 )
 @click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 @output_option
 def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
-    """Set where a group goes on. The group must have no members.
+    """Reset a group's committed offsets. The group must have no members.
 
     \b
     WHERE is one of
-      earliest, latest   the first record there is, or behind the last one
-      current            the committed offset, brought into what the partition holds
-      N                  that offset
-      +N, -N             so many records from the committed offset
-      @TIME              the first record at or after: ms since 1970, or ISO-8601
-      -PT1H, -P2D        so long ago (an ISO-8601 duration)
+      earliest, latest   the log start offset, or the end offset
+      current            the committed offset, clamped to the partition's range
+      N                  offset N
+      +N, -N             the committed offset shifted by N
+      @TIME              the first record at or after this time (epoch ms or ISO-8601)
+      -PT1H, -P2D        the first record since this long ago (an ISO-8601 duration)
 
     \b
     Examples:
@@ -136,7 +132,7 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
     except ValueError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
     if not steps:
-        raise CliError(f"group {name} has committed nothing", code=Exit.NOT_FOUND, hint="name topics with --topic")
+        raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
     rows = [_step_row(step) for step in steps]
     if not given["dry_run"]:
         changes = {(step.topic, step.partition): step.new for step in steps}
@@ -150,13 +146,13 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
 
 @group.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
-@click.option("--dry-run", is_flag=True, help="Say what would be deleted and delete nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
-    """Delete groups without members, and their offsets."""
+    """Delete empty groups and their committed offsets."""
     cluster = Cluster(connection)
     items = [cluster.group(name) for name in names]
     if flags["dry_run"]:
@@ -177,15 +173,15 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
     multiple=True,
     required=True,
     metavar="TOPIC[:P,...]",
-    help="Of this topic, or of these partitions of it; may be repeated.",
+    help="A topic, or some of its partitions; may be repeated.",
 )
-@click.option("--dry-run", is_flag=True, help="Say what would be deleted and delete nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
-    """Delete committed offsets of topics that the group does not read any more."""
+    """Delete offsets of topics that a group no longer consumes."""
     from moldau.client.wire_admin import delete_committed
 
     try:
@@ -208,7 +204,7 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
 
 
 def _steps(cluster: Cluster, committed: Mapping[Key, int], given: Mapping[str, Any]) -> list[Step]:
-    """The plan that the options ask for. Raises ValueError."""
+    """The offset changes that the options request. Raises ValueError."""
     if given["from_file"] is not None:
         return _within(cluster, _steps_from_file(given["from_file"], committed))
     target = parse_target(given["target"], time.time_ns() // 1_000_000)
@@ -225,7 +221,7 @@ def _steps_from_file(path: str, committed: Mapping[Key, int]) -> list[Step]:
 
 
 def _within(cluster: Cluster, steps: Sequence[Step]) -> list[Step]:
-    """The same steps, each kept within what its partition holds. Raises ValueError, NotFound."""
+    """Clamp each new offset to its partition's range. Raises ValueError, NotFound."""
     wanted: dict[str, frozenset[int]] = {}
     for step in steps:
         wanted[step.topic] = wanted.get(step.topic, frozenset()) | {step.partition}
@@ -249,10 +245,10 @@ def _check_no_members(cluster: Cluster, name: str) -> None:
     try:
         item = cluster.group(name)
     except NotFound:
-        return  # it is made by the commit
+        return  # the commit creates the group
     if item.members:
         raise CliError(
-            f"group {name} has {len(item.members)} members: their own commits would win",
+            f"group {name} has {len(item.members)} members: offsets can only be reset while it is empty",
             hint="stop them, then try again",
         )
 
@@ -293,7 +289,7 @@ def described(connection: Connection, cluster: Cluster, name: str) -> dict[str, 
 
 
 def _member(member: Member, own: ConsumerMember | None) -> dict[str, Any]:
-    """A member; `own` is what only members of KIP-848 groups have."""
+    """A member as JSON. `own` holds the details that only KIP-848 groups have."""
     return {
         "member": member.id,
         "client_id": member.client_id,
@@ -308,7 +304,7 @@ def _member(member: Member, own: ConsumerMember | None) -> dict[str, Any]:
 
 
 def lag(committed: int | None, end: int | None) -> int | None:
-    """Records between a committed offset and the end; None where either is not known."""
+    """The end offset minus the committed offset; None if either is unknown."""
     return None if committed is None or end is None else max(0, end - committed)
 
 

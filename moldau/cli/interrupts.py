@@ -1,7 +1,7 @@
-"""Ending in order: SIGTERM, and the terminal that closes, do what Ctrl-C does.
+"""Graceful shutdown of commands: SIGTERM and SIGHUP are treated like Ctrl-C.
 
-`Ending` is for commands that wait on a broker, which may not answer for minutes; the other two are for commands whose
-last steps must be done.
+`ShutdownGuard` is for commands that may be blocked on a broker for minutes. The two context managers are for commands
+that must finish their cleanup.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from types import FrameType, TracebackType
 from typing import IO, Any, Self
 
 _INTERRUPTED = 130
-# What a command has for its last steps, of the second within which Ctrl-C ends it.
+# The time for cleanup, so that Ctrl-C ends a command within one second.
 _GRACE_S = 0.7
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _BEGIN = b"\0"  # no signal has this number
@@ -26,9 +26,9 @@ _STANDARD_ERROR = 2
 
 @contextmanager
 def interrupted_by_signals() -> Iterator[None]:
-    """Inside, both signals raise KeyboardInterrupt, so that groups are left and children stopped on the way out.
+    """Make SIGTERM and SIGHUP raise KeyboardInterrupt, so that cleanup code leaves groups and stops subprocesses.
 
-    One that is ignored stays so: `nohup` wants the command to outlive its terminal.
+    An ignored signal stays ignored, as `nohup` requires.
     """
 
     def interrupt(_number: int, _frame: object) -> None:
@@ -45,10 +45,10 @@ def interrupted_by_signals() -> Iterator[None]:
 
 @contextmanager
 def held_interrupts() -> Iterator[Callable[[], None]]:
-    """Inside, a signal that raises KeyboardInterrupt does so when the yielded function is called next, or at the end.
+    """Defer KeyboardInterrupt until the yielded function is called or the block ends.
 
-    Out of nowhere it may leave a lock locked for good (`subprocess.Popen.poll` has one), and whoever takes that
-    lock later hangs. A second signal raises at once, for work that does not come to the next call.
+    Raised at an arbitrary point, it can leave a lock held (`subprocess.Popen.poll` has one), and the next user of that
+    lock hangs. A second signal raises immediately, in case the next call never comes.
     """
     signalled = held = False
 
@@ -76,15 +76,14 @@ def held_interrupts() -> Iterator[Callable[[], None]]:
 
 
 class Ending:
-    """Inside, a signal raises KeyboardInterrupt at the next `check`, and the process ends within `grace_s` in any case.
+    """After a signal, the next `check` raises KeyboardInterrupt, and the process exits within `grace_s` in any case.
 
-    Never out of nowhere: raised in a callback of the clients' C library, KeyboardInterrupt comes out as a SystemError.
-    And never too late: while a call of that library waits for a broker, Python runs no signal handler, but the signal's
-    number is written to the wakeup descriptor all the same, where a thread of ours reads it.
+    The exception is deferred because it becomes a SystemError if it is raised in a librdkafka callback. While a
+    librdkafka call blocks, Python runs no signal handlers, so a thread watches the signal wakeup descriptor instead.
     """
 
     def __init__(self, grace_s: float = _GRACE_S, end: Callable[[int], Any] = os._exit) -> None:
-        self.last_word: Callable[[], str] = nothing  # said on standard error when the process has to be ended
+        self.last_word: Callable[[], str] = nothing  # printed to standard error on a forced exit
         self._grace_s = grace_s
         self._end = end
         self._signalled = False
@@ -97,7 +96,7 @@ class Ending:
         self._thread = threading.Thread(target=self._watch, name="ending", daemon=True)
         self._thread.start()
         self._wakeup_before = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
-        # One that is ignored stays so: `nohup` wants the command to outlive its terminal.
+        # An ignored signal stays ignored, as `nohup` requires.
         heeded = [each for each in _ENDING if signal.getsignal(each) != signal.SIG_IGN]
         self._before = {number: signal.signal(number, self._note) for number in heeded}
         return self
@@ -116,13 +115,13 @@ class Ending:
             self.check()
 
     def check(self) -> None:
-        """Raise KeyboardInterrupt if a signal has come, once."""
+        """Raise KeyboardInterrupt once, if a signal has arrived."""
         if self._signalled and not self._raised:
             self._raised = True
             raise KeyboardInterrupt
 
     def begin(self) -> None:
-        """End as after a signal, for other reasons: what is left to do has `grace_s`."""
+        """Start the grace period without a signal."""
         self._raised = True
         os.write(self._writer, _BEGIN)
 
@@ -143,17 +142,17 @@ class Ending:
 
 
 def nothing() -> str:
-    """No last word."""
+    """The default exit message: none."""
     return ""
 
 
 def check_readers(output: IO[Any]) -> None:
-    """Raise BrokenPipeError once nobody reads the pipe any more. Who only writes learns that at the next write."""
+    """Raise BrokenPipeError if the pipe's reader has gone, without waiting for the next write to fail."""
     try:
         descriptor = output.fileno()
     except OSError:
-        return  # not a file of the system
+        return  # not backed by a file descriptor
     watched = select.poll()
     watched.register(descriptor, 0)
     if any(event & select.POLLERR for _, event in watched.poll(0)):
-        raise BrokenPipeError(errno.EPIPE, "nobody reads the output any more")
+        raise BrokenPipeError(errno.EPIPE, "the reader closed the output")

@@ -1,6 +1,6 @@
-"""How this command is typed: people run it from a virtual environment that no shell knows of.
+"""Works out how to invoke `moldau` in the user's shell, where its virtual environment may not be active.
 
-Hints name commands as `moldau ...`; here that becomes what works in the terminal that shows them.
+Hints contain commands as `moldau ...`; they are rewritten so that they can be pasted.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ def program() -> str:
 
 
 def as_typed(text: str) -> str:
-    """A hint of ours, with its commands (`moldau ...` in backticks) as they work in this terminal."""
+    """Rewrite the commands in a hint (`moldau ...` in backticks) so that they work in this terminal."""
     return text.replace(f"`{NAME} ", f"`{program()} ")
 
 
 def activation() -> str:
-    """What to type first in a new terminal, so that `moldau` is this one there; empty where it is already."""
+    """The shell command that makes `moldau` available in a new terminal; empty if none is needed."""
     folder = Path(sys.prefix) / "bin"
     paths = os.environ.get("PATH", os.defpath).split(os.pathsep)
     elsewhere = os.pathsep.join(each for each in paths if Path(each) != folder)
@@ -45,7 +45,7 @@ def activation() -> str:
 
 
 def _is_ours(found: str | None) -> bool:
-    """Whether that command belongs to the environment that we run in; links to it count."""
+    """Whether the executable, after following links, belongs to the running environment."""
     return found is not None and Path(found).resolve().parent == Path(sys.prefix).resolve() / "bin"
 
 
@@ -55,7 +55,7 @@ def _from_here(path: str) -> str:
 
 
 def _from_home(path: Path) -> str:
-    """Short, and as a shell takes it: the tilde stands outside of quotes."""
+    """The path quoted for a shell, with ~ for the home directory outside of the quotes."""
     home = Path.home()
     if path.is_relative_to(home):
         return f"~/{shlex.quote(str(path.relative_to(home)))}"

@@ -1,8 +1,7 @@
-"""Where the last N records of partitions begin.
+"""Finds the offset at which the last N records of each partition begin (`consume -o -N`).
 
-Not every offset has a record: markers of transactions, records of aborted ones and what compaction removed take offsets
-as well, and only who reads a stretch of the log knows how many. So stretches are read from the end backwards until N
-records are found.
+Transaction markers, aborted records and compaction leave offsets without a record, so the result cannot be computed
+from the end offset. Ranges of offsets are read backwards from the end until N records are found.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from moldau.cli.without_group import matters_without_group
 
 Key = tuple[str, int]
 
-# Offsets read at once; also what is kept of them, so that the last million of records takes no more memory.
+# The most offsets that are read and remembered at once. This bounds memory for a large N.
 _LONGEST_STRETCH = 100_000
 _BATCH = 10_000
 _POLL_S = 0.2
@@ -26,7 +25,7 @@ _POLL_S = 0.2
 
 @dataclass(slots=True)
 class _Search:
-    """One partition: `missing` records lie before `end`, the stretch to read next is [start, end)."""
+    """The search in one partition: `missing` records are still needed before `end`; [start, end) is read next."""
 
     low: int
     end: int
@@ -38,13 +37,13 @@ class _Search:
         self._step_back(self.missing)
 
     def take(self, offset: int) -> bool:
-        """Note a record; False for one behind the stretch, which is read then."""
+        """Note a record's offset. Returns False once the range has been read completely."""
         if offset < self.end:
             self.found.append(offset)
         return offset < self.end - 1
 
     def go_on(self) -> int | None:
-        """After a stretch: the offset that was looked for, or None when the next stretch has to be read."""
+        """Call after a range was read. Returns the wanted offset, or None if another range must be read."""
         if len(self.found) >= self.missing:
             return self.found[-self.missing]
         if self.start == self.low:
@@ -63,9 +62,9 @@ class _Search:
 def last_offsets(
     consumer: Consumer, bounds: Mapping[Key, tuple[int, int]], count: int, timeout_s: float
 ) -> dict[Key, int]:
-    """The offsets at which the last `count` records of partitions begin that hold [low, end).
+    """The offset of the last `count` records of each partition, given its range [low, end).
 
-    `consumer` needs enable.partition.eof and is left with an assignment of ours. Raises KafkaException.
+    `consumer` needs enable.partition.eof, and its assignment is changed. Raises KafkaException.
     """
     offsets = {key: low if end - low <= count else end for key, (low, end) in bounds.items()}
     searches = {
@@ -82,7 +81,7 @@ def last_offsets(
 
 
 def _read_stretches(consumer: Consumer, searches: Mapping[Key, _Search], timeout_s: float) -> None:
-    """Read each partition's stretch to its end."""
+    """Read each partition's current range to its end."""
     consumer.assign([TopicPartition(*key, search.start) for key, search in searches.items()])
     unread = set(searches)
     heard = time.monotonic()

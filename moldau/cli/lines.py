@@ -1,4 +1,4 @@
-"""The lines that `produce` reads from standard input, in batches, as soon as they are there."""
+"""Reads the input of `produce` in batches of lines, as soon as they arrive."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ _IDLE_S = 0.1
 
 
 def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> Iterator[list[bytes]]:
-    """Whole lines without their ends, in UTF-8 where the input says what it is in. The last one need not end.
+    """Complete lines without line ends, converted to UTF-8 if there is a byte order mark. The last may lack an end.
 
-    `idle` is called now and then while there is nothing to read. Raises NotText.
+    `idle` is called regularly while no input is available. Raises NotText.
     """
     text = TextLines(STANDARD_INPUT)
     while True:
@@ -34,9 +34,9 @@ def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> It
 
 
 def look_through(descriptor: int, check: Callable[[list[bytes]], None] | None) -> None:
-    """Have a regular file checked to its end, then go back to where it stood. A pipe can be read only once.
+    """Validate a regular file to its end, then seek back. Does nothing for a pipe, which can be read only once.
 
-    Without `check` every line will do, if only it can be decoded. Raises NotText, and what `check` raises.
+    Without `check`, only decoding is validated. Raises NotText, and whatever `check` raises.
     """
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         return

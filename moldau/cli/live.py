@@ -1,4 +1,4 @@
-"""The quickstart's live view: what it shows and how. It asks nobody anything; `render` makes a picture of a value."""
+"""Renders the quickstart's live terminal view from a snapshot of its counters."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from rich.table import Table
 from rich.text import Text
 
 from moldau.cli.output import end_of_path
-from moldau.cli.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING
+from moldau.connect.files.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING
 
 _STYLES = {CRITICAL: "bold red", ERROR: "red", WARNING: "yellow", INFO: "", DEBUG: "dim", PLAIN: "dim"}
-# Lines of the screen that are not rows of the table.
+# Screen lines that are not table rows.
 _AROUND_ROWS = 20
 _MINUTE, _LINES = "latest minute", "lines"
-# Columns to leave out one after another until the sources can be read.
+# Columns that are dropped, in this order, until the source names fit.
 _DISPENSABLE = (DEBUG, PLAIN, INFO, _MINUTE, CRITICAL, WARNING)
 _SOURCE_WIDTH = 32  # enough to tell files apart
 _GAP = 2
@@ -31,7 +31,7 @@ _RATE_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One source: its latest minute as text, the lines in that and all its lines, each by severity."""
+    """One source: its latest minute, and its line counts by severity in that minute and in total."""
 
     source: str
     minute: str
@@ -41,7 +41,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """Everything the view shows. Rates in lines a second, `lag` in lines that are read and not yet counted."""
+    """Everything that the view shows. Rates are lines per second; `lag` is lines read but not yet counted."""
 
     address: str
     topic: str
@@ -54,11 +54,11 @@ class Picture:
     lag: int
     left_out: int
     notes: Sequence[str]
-    activation: str = ""  # what a new terminal needs first to know `moldau`
+    activation: str = ""  # the command that makes `moldau` available in a new terminal
 
 
 class Rate:
-    """How fast a number grows, over the last few seconds."""
+    """The growth rate of a counter over the last few seconds."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, int]] = deque()
@@ -72,7 +72,7 @@ class Rate:
 
 
 class LiveView:
-    """The view on the terminal while it is entered."""
+    """A context manager that shows the view on the terminal."""
 
     def __init__(self, console: Console | None = None) -> None:
         self._console = console or Console()
@@ -93,7 +93,7 @@ class LiveView:
 
 
 def render(picture: Picture, most_rows: int, width: int = 130) -> RenderableType:
-    """The whole view, with at most that many sources, for a terminal of that width."""
+    """The whole view, with at most `most_rows` sources, for a terminal of `width` columns."""
     return Group(_head(picture), _sources(picture, most_rows, width), _next(picture, width))
 
 
@@ -115,7 +115,7 @@ def _head(picture: Picture) -> RenderableType:
 
 
 def _sources(picture: Picture, most_rows: int, width: int) -> RenderableType:
-    """Each number as "in the latest minute / in all"; what is zero is left blank."""
+    """The table of sources. Cells are "latest minute / total"; zero is left blank."""
     rows = sorted(picture.rows, key=lambda row: (-sum(row.in_all.values()), row.source))
     shown = [
         {name: _pair(row.in_minute.get(name, 0), row.in_all.get(name, 0)) for name in SEVERITIES}
@@ -137,7 +137,7 @@ def _sources(picture: Picture, most_rows: int, width: int) -> RenderableType:
 
 
 def _columns_that_fit(rows: Sequence[dict[str, str]], room: int) -> dict[str, int]:
-    """The columns beside the source and their widths, in order. The least important go first where room is short."""
+    """The columns after the source, with their widths. The least important are dropped if they do not fit."""
     widths = {
         name: _GAP + max([len(name), *(len(row[name]) for row in rows)]) for name in (_MINUTE, *SEVERITIES, _LINES)
     }
@@ -159,17 +159,17 @@ def _next(picture: Picture, width: int) -> RenderableType:
     at = f" -b {port if host == '127.0.0.1' else picture.address}"
     at = "" if picture.address == "127.0.0.1:9092" else at
     commands = [
-        (f"moldau consume {picture.topic} -o -5 -f '%k %v\\n'{at}", "the lines, as they come"),
-        (f"moldau group describe {picture.group}{at}", "who reads them, and the lag"),
+        (f"moldau consume {picture.topic} -o -5 -f '%k %v\\n'{at}", "follow the lines"),
+        (f"moldau group describe {picture.group}{at}", "members and lag"),
         (f"moldau topic describe {picture.topic}{at}", "its partitions"),
-        (f"echo hello | moldau produce my-topic{at}", "lines of your own"),
+        (f"echo hello | moldau produce my-topic{at}", "produce your own records"),
         (f"kcat -b {picture.address} -t {picture.topic} -C -o -5", "any other Kafka client"),
     ]
     table = Table(box=None, pad_edge=False, show_header=False)
     table.add_column(style="bold", overflow="fold")
     if _PANEL_EDGES + sum(max(map(len, column)) for column in zip(*commands, strict=True)) + _GAP <= width:
         table.add_column(style="dim", no_wrap=True)
-    described = len(table.columns) > 1  # else whole commands alone: one that is cut does not work
+    described = len(table.columns) > 1  # otherwise only the commands: a truncated one would not work
     for command, what in commands:
         table.add_row(Text(command), *([what] if described else []))
     first = [Text(picture.activation, style="bold", overflow="fold")] if picture.activation else []

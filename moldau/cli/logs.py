@@ -1,7 +1,4 @@
-"""`moldau log`: the files of a log directory, shown, checked and mended, without a broker.
-
-What is found in them is the business of `moldau.core.offline`.
-"""
+"""`moldau log`: dump, verify and repair the files of a log directory, without a broker."""
 
 from __future__ import annotations
 
@@ -12,18 +9,18 @@ from typing import Any
 import click
 
 from moldau.cli.errors import Exit
+from moldau.cli.format import JsonSink
 from moldau.cli.options import output_option
 from moldau.cli.output import confirm, emit_pages, emit_rows, message
-from moldau.cli.sinks import JsonSink
 from moldau.core.base.files import OsFiles
 from moldau.core.offline import partitions
 from moldau.core.offline.dump import dumped
 from moldau.core.offline.topic_records import topic_records
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def log() -> None:
-    """Show, check and mend the files of a log directory. No broker is needed for it."""
+    """Dump, verify and repair log segments, without a running broker."""
 
 
 @log.command()
@@ -31,9 +28,10 @@ def log() -> None:
 @click.option("-r", "--records", is_flag=True, help="Show each record, not only batches.")
 @output_option
 def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
-    """Show what FILE holds: segments (.log), indexes, producer snapshots, checkpoints; Apache Kafka's as well.
+    """Show the contents of log files, also Apache Kafka's.
 
-    Records of the metadata and of the groups' topic are decoded.
+    FILE is a segment (.log), an index, a producer snapshot or a checkpoint. Records of __cluster_metadata and
+    __consumer_offsets are decoded.
     """
     for path in paths:
         found = dumped(path, records=records, complain=message)
@@ -46,12 +44,13 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
 @click.argument("topic")
 @click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
 def records(topic: str, paths: tuple[str, ...]) -> None:
-    """Print the committed records of TOPIC in data directories or backups, as `consume --output ndjson` does.
+    """Print a topic's records from data directories or backups.
 
-    Of a cluster name the directories of all nodes: the newest copy of each partition counts.
+    Prints the committed records as `consume --output ndjson` does. For a cluster, give the directories of all nodes:
+    the newest copy of each partition is used.
 
     \b
-    Example, a topic that was deleted by mistake:
+    Example: recover a deleted topic
       moldau log records orders /backup/monday | moldau produce orders -i ndjson
     """
     sink = JsonSink(sys.stdout.buffer, as_list=False)
@@ -63,9 +62,10 @@ def records(topic: str, paths: tuple[str, ...]) -> None:
 @click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
 @output_option
 def verify(output: str, paths: tuple[str, ...]) -> int:
-    """Check every batch and index below DIRECTORY (a log directory, or a partition's). Exits 6 when something is wrong.
+    """Verify every record batch and index in DIRECTORY.
 
-    A broker may run meanwhile; then its newest, half-written batches may look torn.
+    DIRECTORY is a log directory or a partition's directory. Exits with 6 if anything is damaged. If the broker is
+    running, its newest, partly written batches may be reported as incomplete.
     """
     files = OsFiles()
     found = [partitions.check(each, files) for path in paths for each in partitions.partitions_below(path)]
@@ -78,26 +78,27 @@ def verify(output: str, paths: tuple[str, ...]) -> int:
 
 @log.command()
 @click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
-@click.option("--dry-run", is_flag=True, help="Say what would be done and do nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("--dry-run", is_flag=True, help="Show the repairs and change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> None:
-    """Mend what `verify` finds: cut at the last whole batch, put what cannot follow it aside, make indexes anew.
+    """Repair the damage that `verify` finds.
 
-    A broker mends a torn end and indexes by itself when it starts. This is for a closed segment that broke: everything
-    behind the break is lost to readers (later segments stay beside the log, with ".damaged" behind their names).
+    Truncates the log after the last intact batch and rebuilds its indexes. All records after the damage are lost to
+    consumers; later segments are renamed to *.damaged. Use it for a damaged closed segment: a broker repairs an
+    incomplete tail and indexes by itself at startup.
     """
     files = OsFiles()
     found = [partitions.check(each, files) for path in paths for each in partitions.partitions_below(path)]
     broken = [each for each in found if each.problems]
-    # One lock a log directory: the second would find it taken, by ourselves.
+    # Lock each log directory only once: a second attempt would conflict with our own lock.
     for path in {os.path.dirname(os.path.abspath(each.path)): each.path for each in broken}.values():
         partitions.held_by_nobody(path, files)
     for each in broken:
         for problem in each.problems:
             message(f"{problem.path}: {problem.what}: {problem.mend or 'left alone'}")
     if broken and not dry_run:
-        confirm(f"Mend {len(broken)} partitions?", yes=yes)
+        confirm(f"Repair {len(broken)} partitions?", yes=yes)
         for each in broken:
             partitions.mend(each, files)
     emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in broken])

@@ -1,7 +1,7 @@
-"""The `moldau` command: its tree, and the one place where errors become words and exit codes.
+"""The `moldau` command: the table of subcommands, and the one place where errors become messages and exit codes.
 
-A subcommand's module is imported only when that subcommand runs, so this file knows them by name and by
-the one line `--help` shows. Keep it so: `moldau version` and `moldau --help` have 250 ms in all.
+A subcommand's module is imported only when it runs, so that `moldau version` and `moldau --help` finish within 250 ms.
+That is why the table repeats each command's one-line help.
 """
 
 from __future__ import annotations
@@ -13,49 +13,46 @@ from importlib import import_module
 
 import click
 
-from moldau.cli.errors import CliError, Exit, describe
+from moldau.cli.errors import TRACEBACK, CliError, Exit, describe
 from moldau.cli.invocation import as_typed
 
-# A variable: not empty, it has a bug's traceback shown.
-TRACEBACK = "MOLDAU_TRACEBACK"
-
-# name -> (module, attribute, what --help says)
+# name -> (module, attribute, one-line help)
 COMMANDS = {
     "serve": ("moldau.cli.serve", "serve", "Run a broker."),
-    "quickstart": ("moldau.cli.quickstart", "quickstart", "See it work: this machine's log files through a broker."),
-    "topic": ("moldau.cli.topics", "topic", "List, create, describe, change and delete topics."),
-    "produce": ("moldau.cli.records", "produce", "Write lines from standard input to a topic."),
-    "consume": ("moldau.cli.records", "consume", "Read records from a topic."),
+    "quickstart": ("moldau.cli.quickstart", "quickstart", "Run a demo that streams this machine's log files."),
+    "topic": ("moldau.cli.topics", "topic", "List, create, describe, alter and delete topics."),
+    "produce": ("moldau.cli.records", "produce", "Produce lines from standard input to a topic."),
+    "consume": ("moldau.cli.records", "consume", "Consume and print records from topics."),
     "group": ("moldau.cli.groups", "group", "List, describe, reset and delete consumer groups."),
-    "connect": ("moldau.cli.connect", "connect", "Run connectors: data into topics and out of them."),
-    "console": ("moldau.cli.console", "console", "Show clusters in a browser."),
-    "registry": ("moldau.cli.registry", "registry", "Serve the schema registry."),
+    "connect": ("moldau.cli.connect", "connect", "Run connectors that copy data into and out of topics."),
+    "console": ("moldau.cli.console", "console", "Run the web console."),
+    "registry": ("moldau.cli.registry", "registry", "Run the schema registry."),
     "schema": ("moldau.cli.schema", "schema", "List, register, check, compare and delete schemas."),
     "streams": ("moldau.cli.streams", "streams", "Run, describe and reset stream programs."),
-    "user": ("moldau.cli.user", "user", "List, create and delete SCRAM users, and their delegation tokens."),
-    "eventstore": ("moldau.cli.eventstore", "eventstore", "Create, read and write event stores, and keep their views."),
+    "user": ("moldau.cli.user", "user", "Manage SCRAM users and delegation tokens."),
+    "eventstore": ("moldau.cli.eventstore", "eventstore", "Manage event stores and run projections."),
     "txn": ("moldau.cli.txn", "txn", "List, describe and abort transactions."),
-    "quota": ("moldau.cli.quota", "quota", "List, set and delete quotas of clients."),
-    "acl": ("moldau.cli.acl", "acl", "List, create, delete, explain and keep access control entries."),
-    "audit": ("moldau.cli.audit", "audit", "Check an audit log."),
-    "cert": ("moldau.cli.cert", "cert", "Make certificates for development and small sites."),
-    "cluster": ("moldau.cli.cluster", "cluster", "Brokers, health, quorum, settings, features and elections."),
-    "reassign": ("moldau.cli.reassign", "reassign_group", "Move partitions between brokers."),
-    "log": ("moldau.cli.logs", "log", "Show, check and mend the files of a log directory."),
+    "quota": ("moldau.cli.quota", "quota", "List, set and delete client quotas."),
+    "acl": ("moldau.cli.acl", "acl", "List, create, delete, explain, import and export ACLs."),
+    "audit": ("moldau.cli.audit", "audit", "Verify an audit log."),
+    "cert": ("moldau.cli.cert", "cert", "Create TLS certificates for development and small sites."),
+    "cluster": ("moldau.cli.cluster", "cluster", "Show and manage brokers, controllers, configs and features."),
+    "reassign": ("moldau.cli.reassign", "reassign_group", "Reassign partitions to other brokers."),
+    "log": ("moldau.cli.logs", "log", "Dump, verify and repair log segments."),
     "storage": ("moldau.cli.storage", "storage", "Show and format data directories."),
-    "apply": ("moldau.cli.apply", "apply", "Make a cluster as files describe it."),
-    "diff": ("moldau.cli.apply", "diff", "Show how a cluster differs from what files describe."),
-    "export": ("moldau.cli.apply", "export", "Write a cluster's topics, users, ACLs and quotas as a file."),
-    "backup": ("moldau.cli.backup", "backup", "Save a node's data as it is at one instant, while the broker runs."),
-    "restore": ("moldau.cli.backup", "restore", "Put a backup into empty data directories."),
-    "bench": ("moldau.cli.bench", "bench", "Measure a cluster."),
-    "profile": ("moldau.cli.profile", "profile", "Keep names for clusters."),
-    "completion": ("moldau.cli.completion", "completion", "Print what makes a shell complete commands."),
-    "check": ("moldau.cli.check", "check", "Ask a broker whether it is ready (for health checks)."),
-    "config": ("moldau.cli.config", "config", "Show, check and translate a broker's settings."),
-    "debug": ("moldau.cli.debug", "debug", "Collect what helps to find the cause of a problem."),
-    "doctor": ("moldau.cli.doctor", "doctor", "Find out what is wrong with this machine or a cluster."),
-    "version": ("moldau.cli.version", "version", "Say which Moldau this is."),
+    "apply": ("moldau.cli.apply", "apply", "Create and update topics, users, ACLs and more from files."),
+    "diff": ("moldau.cli.apply", "diff", "Show what `apply` would change."),
+    "export": ("moldau.cli.apply", "export", "Print a cluster's configuration as input for `apply`."),
+    "backup": ("moldau.cli.backup", "backup", "Write a point-in-time backup of a node's data."),
+    "restore": ("moldau.cli.backup", "restore", "Restore a backup into empty data directories."),
+    "bench": ("moldau.cli.bench", "bench", "Measure the throughput and latency of a cluster."),
+    "profile": ("moldau.cli.profile", "profile", "Manage connection profiles for clusters."),
+    "completion": ("moldau.cli.completion", "completion", "Print a shell completion script."),
+    "check": ("moldau.cli.check", "check", "Check whether a broker is ready (for health checks)."),
+    "config": ("moldau.cli.config", "config", "Show, validate and migrate broker settings."),
+    "debug": ("moldau.cli.debug", "debug", "Collect diagnostics for a bug report."),
+    "doctor": ("moldau.cli.doctor", "doctor", "Diagnose problems with this machine or a cluster."),
+    "version": ("moldau.cli.version", "version", "Show the version."),
 }
 
 
@@ -92,12 +89,13 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, value: bool)
 def cli() -> None:
     """Moldau, a streaming platform that speaks the Apache Kafka protocol.
 
-    The commands work with any Kafka; -b HOST:PORT or MOLDAU_BOOTSTRAP says which (default localhost:9092).
+    Client and admin commands also work with Apache Kafka. Select the cluster with -b HOST:PORT or MOLDAU_BOOTSTRAP
+    (default: localhost:9092).
     """
 
 
 def run(arguments: Sequence[str]) -> int:
-    """Run one command line; the exit code."""
+    """Run one command line and return its exit code."""
     try:
         returned = cli.main(list(arguments), prog_name="moldau", standalone_mode=False)
         return returned if isinstance(returned, int) else Exit.OK
@@ -108,10 +106,10 @@ def run(arguments: Sequence[str]) -> int:
         error.show()
         return Exit.USAGE
     except (click.Abort, KeyboardInterrupt) as error:
-        if error.__cause__ is None:  # else click has ended the line with ^C
+        if error.__cause__ is None:  # otherwise click has already ended the line after ^C
             click.echo("", err=True)
         return Exit.INTERRUPTED
-    except Exception as error:  # noqa: BLE001 - nobody is to see a traceback
+    except Exception as error:  # noqa: BLE001 - users must not see a traceback
         known = describe(error)
         if known is None:
             known = _bug(error, to_log=list(arguments[:1]) == ["serve"])
@@ -122,9 +120,9 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _bug(error: Exception, *, to_log: bool) -> CliError:
-    """What nobody using the command can put right: one line for them, and where it was for who mends it.
+    """Describe an unexpected exception in one line, with its source location.
 
-    `to_log`: standard error is a broker's log, in which the whole traceback belongs.
+    With `to_log`, standard error is a broker's log, which gets the full traceback.
     """
     import traceback
 
@@ -139,8 +137,8 @@ def _bug(error: Exception, *, to_log: bool) -> CliError:
 
 
 def main() -> None:
-    """The process's own command line. Streams that were closed for it (`<&-`) are empty ones."""
+    """Run this process's command line. Closed standard streams (`<&-`) are replaced with /dev/null."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - for as long as the process lives
+            setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - stays open until the process exits
     sys.exit(run(sys.argv[1:]))

@@ -1,4 +1,4 @@
-"""The other end of sd_notify(3): what a broker that we started says of its start, in a form for programs."""
+"""The receiving end of sd_notify(3), through which the quickstart's broker reports readiness or failure."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ _DATAGRAM_MAX = 4096
 
 
 class ManagerSocket:
-    """Listens while it is entered. `address` is for the child's variable NOTIFY_SOCKET."""
+    """A context manager that listens at `address`, the value for the subprocess's NOTIFY_SOCKET variable."""
 
     def __enter__(self) -> Self:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._folder: tempfile.TemporaryDirectory[str] | None = None
-        if sys.platform.startswith("linux"):  # a name without a file
+        if sys.platform.startswith("linux"):  # abstract socket namespace
             self.address = f"@moldau-{secrets.token_hex(16)}"
             self._socket.bind("\0" + self.address[1:])
         else:

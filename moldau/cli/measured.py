@@ -1,4 +1,4 @@
-"""What a load took: rates and latencies, from numbers alone. Pure."""
+"""Throughput and latency statistics, and rate pacing, for `moldau bench`."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from bisect import bisect_left
 from dataclasses import dataclass, field
 from typing import Any
 
-# Upper bounds of the latency classes in microseconds: each a twentieth above the one before, from 10 us to 100 s.
+# Upper bounds of the histogram buckets in microseconds, from 10 us to 100 s in steps of 5 %.
 _BOUNDS = [10 * 1.05**step for step in range(331)]
 _QUANTILES = ((0.5, "p50_ms"), (0.9, "p90_ms"), (0.99, "p99_ms"), (0.999, "p999_ms"))
 
 
 @dataclass(slots=True)
 class Latencies:
-    """Latencies counted in classes, within 5 %: a million of them take no more room than ten."""
+    """A latency histogram of constant size, accurate to 5 %."""
 
     counts: list[int] = field(default_factory=lambda: [0] * (len(_BOUNDS) + 1))
     number: int = 0
@@ -25,7 +25,7 @@ class Latencies:
         self.largest_us = max(self.largest_us, latency_us)
 
     def quantile_us(self, share: float) -> float:
-        """The latency that `share` of them do not exceed; 0 without any."""
+        """The latency at quantile `share`; 0 if the histogram is empty."""
         wanted, seen = share * self.number, 0
         for index, count in enumerate(self.counts):
             seen += count
@@ -36,7 +36,7 @@ class Latencies:
 
 @dataclass(slots=True)
 class Measured:
-    """One load. Time in seconds; `bytes` of keys and values."""
+    """The result of one benchmark run. `bytes` counts keys and values."""
 
     records: int = 0
     bytes: int = 0
@@ -60,5 +60,5 @@ class Measured:
 
 
 def due(started: float, now: float, rate: float | None, done: int, batch: int) -> int:
-    """How many records a load of `rate` a second owes at `now`, at most `batch`; all of `batch` without a rate."""
+    """The number of records to send at `now` to keep `rate` per second, at most `batch`. None means no limit."""
     return batch if rate is None else max(0, min(batch, int((now - started) * rate) - done))

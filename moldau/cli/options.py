@@ -1,8 +1,4 @@
-"""Options that many commands share: which broker, which output format, client settings.
-
-`connection_options` hands the command a ready `connection: Connection`; what the settings mean is
-`moldau.client.config`'s.
-"""
+"""Options that many commands share: the connection, client settings and the output format."""
 
 from __future__ import annotations
 
@@ -24,7 +20,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Number(click.FloatRange):
-    """A number in a range, which `nan` is not."""
+    """A float range that rejects `nan`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         number = float(super().convert(value, param, ctx))
@@ -58,27 +54,27 @@ def output_option(command: F) -> F:
         default="table",
         envvar="MOLDAU_OUTPUT",
         show_default=True,
-        help="The form of the data on standard output.",
+        help="The output format.",
     )
     return option(command)
 
 
 def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """-b, --profile, --command-config, --timeout, as `connection`; client settings come in with `client_overrides`."""
+    """Turns -b, --profile, --command-config, --timeout and the -X of `client_overrides` into `connection`."""
 
     @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
-    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A cluster by its name (`moldau profile`).")
+    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A connection profile (see `moldau profile`).")
     @click.option(
         "--command-config",
         envvar="MOLDAU_COMMAND_CONFIG",
         type=click.Path(exists=True, dir_okay=False),
         metavar="FILE",
-        help="Client settings, a properties file as for Kafka's own tools.",
+        help="A properties file with client settings, as for Kafka's tools.",
     )
     @click.option(
         "--timeout",
         "timeout_s",
-        type=Number(0.1, 3600.0),  # as long as librdkafka can wait
+        type=Number(0.1, 3600.0),  # librdkafka's maximum
         default=10.0,
         show_default=True,
         help="Seconds to wait for the broker.",
@@ -120,9 +116,9 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def check_text(context: click.Context) -> None:
-    """Refuse arguments that are no text, whose bytes Python has as lone surrogates: libraries of C crash on them.
+    """Reject empty arguments, and values that are not UTF-8: C libraries crash on the resulting lone surrogates.
 
-    Names of files may be any bytes; other names may not be empty. Raises click.BadParameter.
+    File names are exempt. Raises click.BadParameter.
     """
     for parameter in context.command.params:
         if isinstance(parameter.type, click.Path):
@@ -145,16 +141,16 @@ def _texts(value: Any) -> Iterator[str]:
 
 
 def client_overrides(command: F) -> F:
-    """-X for commands whose -X means settings of the client; stands above `connection_options`, which takes them in."""
+    """-X for client settings. Place it above `connection_options`, which consumes them."""
     option = click.option(
         "-X",
         "client_settings",
         type=KEY_VALUE,
         multiple=True,
         metavar="KEY=VALUE",
-        help="A setting of the client (librdkafka's names); may be repeated.",
+        help="A client setting (librdkafka's names); may be repeated.",
     )
     return option(command)
 
 
-_BOOTSTRAP_HELP = f"The broker to talk to.  [env: MOLDAU_BOOTSTRAP; default: {DEFAULT_BOOTSTRAP}]"
+_BOOTSTRAP_HELP = f"The bootstrap servers.  [env: MOLDAU_BOOTSTRAP; default: {DEFAULT_BOOTSTRAP}]"

@@ -1,7 +1,7 @@
-"""Data to stdout in the format that was asked for, messages to stderr.
+"""Writes data to standard output in the requested format, and messages to standard error.
 
-Tables are plain aligned text, the same on a terminal and in a pipe, so that nothing has to be imported for
-them. `json` is one document, `ndjson` one object a line, `name` the first column alone.
+Tables are plain aligned text, the same on a terminal and in a pipe, so they need no imports. `json` is one document,
+`ndjson` one object per line, and `name` only the first column.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ Row = Mapping[str, Any]
 
 
 def message(text: str) -> None:
-    """A word to the person, never part of the data."""
+    """Print a message to standard error."""
     click.echo(text, err=True)
 
 
 class Troubles:
-    """Tells the person what troubles a client (its `error_cb`): each kind once a minute, since clients try for ever."""
+    """An `error_cb` that prints client errors as warnings: each code once a minute, since clients retry forever."""
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self._now_s = now_s
@@ -45,7 +45,7 @@ class Troubles:
 
 
 def emit_rows(form: str, columns: Sequence[str], rows: Sequence[Row]) -> None:
-    """Many of a kind. `columns` are the keys shown in a table, in order; json and ndjson show every key."""
+    """Print a list. `columns` are the keys that a table shows, in order; json and ndjson show every key."""
     if form == "json":
         click.echo(json.dumps(list(rows), indent=2))
     elif form == "ndjson":
@@ -60,7 +60,7 @@ def emit_rows(form: str, columns: Sequence[str], rows: Sequence[Row]) -> None:
 
 
 def emit_pages(form: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
-    """As `emit_rows`, for more rows than memory may hold; a table is aligned page by page."""
+    """Like `emit_rows`, but streaming. A table is aligned page by page."""
     remaining, separator = iter(rows), "["
     page = list(islice(remaining, ROWS_PER_PAGE))
     while page:
@@ -81,7 +81,7 @@ def emit_pages(form: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
 
 
 def emit_object(form: str, item: Row, text: Callable[[], Iterable[str]]) -> None:
-    """One thing. `text` makes the lines of its table form."""
+    """Print one object. `text` returns the lines of its table form."""
     if form == "json":
         click.echo(json.dumps(item, indent=2))
     elif form == "ndjson":
@@ -94,7 +94,7 @@ def emit_object(form: str, item: Row, text: Callable[[], Iterable[str]]) -> None
 
 
 def table(columns: Sequence[str], rows: Iterable[Row]) -> list[str]:
-    """Aligned lines with a head; numbers to the right. What is very long widens no column."""
+    """Aligned lines with a header. Numbers are right-aligned; very long cells do not widen their column."""
     cells = [[_cell(row.get(column)) for column in columns] for row in rows]
     widths = [
         max([len(column), *(len(line[i]) for line in cells if len(line[i]) <= WIDEST_CELL)])
@@ -106,12 +106,12 @@ def table(columns: Sequence[str], rows: Iterable[Row]) -> list[str]:
 
 
 def end_of_path(path: str, width: int) -> str:
-    """What tells paths apart is at their ends."""
+    """Shorten a path to `width`, keeping its end."""
     return path if len(path) <= width else f"…{path[len(path) - width + 1 :]}"
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Ask before something that cannot be undone. Raises CliError without a terminal, and click's Exit after a no."""
+    """Ask before an irreversible action. Raises CliError without a terminal, and click's Exit if the user declines."""
     if yes:
         return
     if not sys.stdin.isatty():

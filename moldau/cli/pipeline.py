@@ -1,11 +1,10 @@
-"""The quickstart's way of the data: followed lines into a topic, a group of two members that counts them.
+"""The quickstart's data pipeline: it produces log lines to a topic, and a consumer group of two counts them.
 
     files -> Follower -> producer (idempotent, keyed by file) -> topic -> two members of a group -> Counts
 
-One thread follows and produces; each member has its own, and takes the lock of the counts for a batch at a
-time. The state is saved beside the broker's data every second or so; how it and the topic agree after a
-crash is said in `counts` and `follow`. The group's own commits are for people who look at it: each member
-starts its partitions where the state says.
+One thread follows files and produces. Each member has its own thread and locks the counts for one batch at a time.
+The state is saved in the data directory about once a second; `moldau.cli.counts` explains why it agrees with the topic
+after a crash. Committed offsets are only informational: each member seeks to the offsets in the saved state.
 """
 
 from __future__ import annotations
@@ -41,9 +40,9 @@ _BATCH = 2_000
 _POLL_S = 0.1
 _SAVE_EVERY_S = 1.0
 _TOPIC_ALREADY_EXISTS = 36
-# No progress of the members for this long, and the wait for them is given up.
+# Stop waiting for the members after this long without progress.
 _STALLED_S = 60.0
-# The members' commits are for people who look at the group: nothing is lost without the last ones.
+# Committed offsets are only informational, so the last commit is not worth a long wait.
 _LEAVE_S = 5.0
 
 
@@ -60,7 +59,7 @@ class Progress:
 
 
 class Pipeline:
-    """Start it, feed it chunks, finish it. `counts` is read under `lock`."""
+    """Call `start`, `feed` it chunks, then `close`. Read `counts` only while holding `lock`."""
 
     def __init__(self, connection: Connection, topic: str, data_dir: Path) -> None:
         self.progress = Progress()
@@ -88,7 +87,7 @@ class Pipeline:
                 "compression.type": "lz4",
                 "linger.ms": 20,
                 "partitioner": "murmur2_random",
-                # A line is never given up while the broker lives; if it does not, we stop and read it again next time.
+                # Retry forever. If the broker is gone, this run stops and the next one reads the line again.
                 "message.timeout.ms": 0,
                 "delivery.report.only.error": True,
                 "on_delivery": self._on_delivery,
@@ -123,7 +122,7 @@ class Pipeline:
             self._producer.poll(0)
 
     def serve(self) -> None:
-        """What has to happen now and then: delivery errors, the saved state. Raises what a member died of."""
+        """Periodic work: check for delivery errors and save the state. Raises the error of a failed member."""
         self._producer.poll(0)
         self._check_acknowledgements(waiting=False)
         if time.monotonic() - self._saved_at > _SAVE_EVERY_S:
@@ -135,7 +134,7 @@ class Pipeline:
             return self.progress.backlog + self.progress.lines_read - self.counts.counted - self.counts.caught_up
 
     def flush(self) -> None:
-        """Wait until every line is acknowledged. Raises when none is for too long: the next run reads them again."""
+        """Wait until every line is acknowledged. Raises on a timeout; the next run then reads those lines again."""
         while self._producer.flush(0.2):
             self._check_acknowledgements(waiting=True)
 
@@ -154,7 +153,7 @@ class Pipeline:
         return True
 
     def close(self) -> None:
-        """Let the members commit and leave, if the cluster lets them, and save what is counted."""
+        """Stop the members, giving them a short time to commit and leave, and save the state."""
         self._stop.set()
         deadline = time.monotonic() + _LEAVE_S
         for member in self._members:
@@ -162,12 +161,12 @@ class Pipeline:
         self._save()
 
     def check(self) -> None:
-        """Raise what went wrong in a thread of ours."""
+        """Raise the error of a member thread or a failed delivery, if there is one."""
         if self._failure is not None:
             raise self._failure
 
     def _check_acknowledgements(self, *, waiting: bool) -> None:
-        """`check`, and raise what keeps the cluster from taking lines, such as a full disk."""
+        """Like `check`; also raises the cause if records are not acknowledged, such as a full disk."""
         self.check()
         try:
             self._acknowledgements.check(self._sent, len(self._producer), waiting=waiting)
@@ -177,7 +176,7 @@ class Pipeline:
                 code=Exit.TIMEOUT,
             ) from None
 
-    # The state on the disk.
+    # The saved state.
 
     def _load(self) -> Counts:
         try:
@@ -195,7 +194,7 @@ class Pipeline:
         self._saved_at = time.monotonic()
 
     def _uncounted(self, ends: Mapping[int, int]) -> dict[str, Position]:
-        """Positions of the lines that are in the topic, but behind the state: nobody has counted them yet."""
+        """The file positions of lines that are in the topic after the saved offsets, and so not counted yet."""
         found: dict[str, Position] = {}
         open_partitions = {partition for partition, end in ends.items() if end > self.counts.nexts.get(partition, 0)}
         if not open_partitions:
@@ -231,11 +230,11 @@ class Pipeline:
     def _member(self, number: int) -> None:
         try:
             self._count_until_stopped(number)
-        except BaseException as error:  # noqa: BLE001 - the border of the thread: the main one raises it
+        except BaseException as error:  # noqa: BLE001 - re-raised in the main thread
             self._failure = self._failure or error
 
     def _count_until_stopped(self, number: int) -> None:
-        # Static members: the next run takes its place again at once and waits for no session of this one.
+        # Static membership lets the next run rejoin at once, without waiting for this run's session timeout.
         settings = {"client.id": f"quickstart-{number}", "group.instance.id": f"quickstart-{number}"}
         consumer = self._connection.consumer(_consumer_settings(GROUP, settings))
         try:
@@ -271,7 +270,7 @@ class Pipeline:
 
 
 def source_name(chunk: Chunk) -> str:
-    """The file's path as text, also where its bytes are no UTF-8: as its records' keys are shown."""
+    """The file's path as its record key is displayed, with bytes that are not UTF-8 escaped."""
     return chunk.key.encode(errors="surrogateescape").decode(errors="backslashreplace")
 
 
@@ -298,7 +297,7 @@ def _consumer_settings(group: str, more: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _identity(cluster: Cluster, topic: str) -> tuple[str, str]:
-    """(cluster id, topic id) of the topic, which is made if it is not there."""
+    """(cluster id, topic id). Creates the topic if it does not exist."""
     try:
         cluster.create_replicated_topic(topic, PARTITIONS, -1, {})
     except KafkaException as error:

@@ -1,4 +1,4 @@
-"""`moldau profile`: which clusters this user knows, and which of them commands talk to. The files are `profiles`'s."""
+"""`moldau profile`: manage named connection profiles."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _SECRET = ("password", "secret", "key.pem", "jaas")
 _HIDDEN = "(hidden)"
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def profile() -> None:
-    """Keep names for clusters: `moldau profile use prod`, and every command talks to it."""
+    """Manage connection profiles. After `moldau profile use NAME`, all commands connect to that cluster."""
 
 
 def _without_login(url: str) -> str:
-    """A URL may hold a password."""
+    """Remove the user name and password from a URL."""
     scheme, slashes, rest = url.rpartition("//")
     return f"{scheme}{slashes}{rest.rpartition('@')[2]}"
 
@@ -67,11 +67,11 @@ def show(output: str, name: str | None) -> None:
 
 @profile.command()
 @click.argument("name")
-@click.option("-b", "--bootstrap", required=True, metavar="HOST:PORT", help="Where the cluster is.")
-@click.option("--command-config", default="", metavar="FILE", help="A properties file as for Kafka's own tools.")
+@click.option("-b", "--bootstrap", required=True, metavar="HOST:PORT", help="The bootstrap servers.")
+@click.option("--command-config", default="", metavar="FILE", help="A properties file with client settings.")
 @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
-@click.option("--registry", default="", metavar="URL", help="The schema registry beside the cluster.")
-@click.option("--replace", is_flag=True, help="A profile of that name may be there already.")
+@click.option("--registry", default="", metavar="URL", help="The cluster's schema registry.")
+@click.option("--replace", is_flag=True, help="Overwrite an existing profile of that name.")
 def create(
     name: str,
     bootstrap: str,
@@ -80,29 +80,30 @@ def create(
     registry: str,
     replace: bool,
 ) -> None:
-    """Keep a cluster under NAME. Commands go on talking to the current profile until `moldau profile use NAME`.
+    """Save a connection profile as NAME.
 
-    Passwords are better kept in --command-config.
+    It does not become the current profile until `moldau profile use NAME`. Keep passwords in the file of
+    --command-config rather than in -X.
     """
     check_text(click.get_current_context())
     path = profiles.user_file()
     known = profiles.read(path)
     if name in known.named and not replace:
-        raise CliError(f"profile {name} is there already", hint="--replace overwrites it")
+        raise CliError(f"profile {name} already exists", hint="--replace overwrites it")
     file = str(Path(command_config).absolute()) if command_config else ""
     for server in bootstrap.split(","):
         split_address(server)
     made = Profile(bootstrap, file, dict(settings), registry)
     profiles.write(path, Profiles(known.current, {**known.named, name: made}))
-    message(f"kept in {path}")
+    message(f"saved in {path}")
     if profiles.everything(Path.cwd()).current != name:
-        message(as_typed(f"`moldau profile use {shlex.quote(name)}` has every command talk to it"))
+        message(as_typed(f"`moldau profile use {shlex.quote(name)}` makes it the current profile"))
 
 
 @profile.command()
 @click.argument("name")
 def use(name: str) -> None:
-    """Let commands talk to that cluster from now on."""
+    """Make NAME the current profile."""
     path = profiles.user_file()
     profiles.everything(Path.cwd()).get(name)
     known = profiles.read(path)
@@ -111,20 +112,20 @@ def use(name: str) -> None:
 
 @profile.command()
 @click.argument("name")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def delete(name: str, yes: bool) -> None:
-    """Forget a profile."""
+    """Delete a profile."""
     path = profiles.user_file()
     known = profiles.read(path)
     known.get(name)
-    confirm(f"Forget profile {name}?", yes=yes)
+    confirm(f"Delete profile {name}?", yes=yes)
     left = {each: held for each, held in known.named.items() if each != name}
     profiles.write(path, Profiles("" if known.current == name else known.current, left))
 
 
 @profile.command()
 def prompt() -> None:
-    """Print the current profile's name, for a shell's prompt. Nothing where there is none."""
+    """Print the current profile's name, if any, for a shell prompt."""
     current = profiles.everything(Path.cwd()).current
     if current:
         click.echo(current)

@@ -1,10 +1,10 @@
-"""Named clusters of a user: where each is and how to talk to it. Files in, values out, and back.
+"""Reads and writes the files that store connection profiles.
 
     ~/.config/moldau/config.toml     current = "prod", and a table of settings for each profile
-    .moldau.toml                     the same for a project: looked for upwards until the git root; it wins
+    .moldau.toml                     the same for a project: searched upwards to the git root; takes precedence
 
 A profile is `bootstrap` (HOST:PORT,...), `command_config` (a properties file), `settings` (client settings,
-librdkafka's names) and `registry` (the URL of a schema registry). Flags and variables win over it.
+librdkafka's names) and `registry` (the URL of a schema registry). Options and environment variables override it.
 """
 
 from __future__ import annotations
@@ -35,24 +35,26 @@ class Profile:
 
 @dataclass(frozen=True, slots=True)
 class Profiles:
-    """What one file holds, or several together."""
+    """The profiles of one file, or of several merged files."""
 
     current: str = ""
     named: Mapping[str, Profile] = field(default_factory=dict)
 
     def over(self, weaker: Profiles) -> Profiles:
-        """These, and of `weaker` what these do not say."""
+        """Merge with `weaker`; these profiles take precedence."""
         return Profiles(self.current or weaker.current, {**weaker.named, **self.named})
 
     def get(self, name: str) -> Profile:
         """The profile of that name. Raises ConfigError."""
         if name not in self.named:
-            raise ConfigError(f"no profile is called {name}; there are: {', '.join(sorted(self.named)) or 'none'}")
+            raise ConfigError(
+                f"profile {name} does not exist; available profiles: {', '.join(sorted(self.named)) or 'none'}"
+            )
         return self.named[name]
 
 
 def user_file() -> Path:
-    """$XDG_CONFIG_HOME/moldau/config.toml, which is ~/.config/moldau/config.toml for most people."""
+    """$XDG_CONFIG_HOME/moldau/config.toml, usually ~/.config/moldau/config.toml."""
     base = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     return Path(base) / "moldau" / "config.toml"
 
@@ -68,7 +70,7 @@ def project_file(start: Path) -> Path | None:
 
 
 def read(path: Path | None) -> Profiles:
-    """What a file holds; nothing if it is not there. Raises ConfigError."""
+    """The profiles in a file; none if it does not exist. Raises ConfigError."""
     if path is None or not path.is_file():
         return Profiles()
     try:
@@ -78,12 +80,12 @@ def read(path: Path | None) -> Profiles:
     tables = content.pop("profile", {})
     current = content.pop("current", "")
     if content or not isinstance(tables, dict) or not isinstance(current, str):
-        raise ConfigError(f"{path}: expected are current and [profile.NAME] tables, not {', '.join(content) or 'this'}")
+        raise ConfigError(f"{path}: expected current and [profile.NAME] tables, not {', '.join(content) or 'this'}")
     return Profiles(current, {name: _profile(path, name, table) for name, table in tables.items()})
 
 
 def everything(here: Path) -> Profiles:
-    """All profiles that hold at a place: the project's over the user's. Raises ConfigError."""
+    """The project's and the user's profiles; the project's take precedence. Raises ConfigError."""
     return read(project_file(here)).over(read(user_file()))
 
 
@@ -105,7 +107,6 @@ def write(path: Path, profiles: Profiles) -> None:
 
 
 def to_text(profiles: Profiles) -> str:
-    """The file's text."""
     lines = [f"current = {_quoted(profiles.current)}"] if profiles.current else []
     for name, profile in sorted(profiles.named.items()):
         lines += ["", f"[profile.{_quoted(name)}]"]
@@ -124,11 +125,11 @@ def to_text(profiles: Profiles) -> str:
 def _profile(path: Path, name: str, table: Any) -> Profile:
     where = f"{path}: profile {name}"
     if not isinstance(table, dict) or table.keys() - _KEYS:
-        raise ConfigError(f"{where}: it holds bootstrap, command_config, settings and registry, nothing else")
+        raise ConfigError(f"{where}: only bootstrap, command_config, settings and registry are allowed")
     settings = table.get("settings", {})
     texts = [table.get(key, "") for key in ("bootstrap", "command_config", "registry")]
     if not isinstance(settings, dict) or not all(isinstance(text, str) for text in texts):
-        raise ConfigError(f"{where}: bootstrap, command_config and registry are texts, settings is a table")
+        raise ConfigError(f"{where}: bootstrap, command_config and registry must be strings, and settings a table")
     return Profile(texts[0], texts[1], {key: _text(value) for key, value in settings.items()}, texts[2])
 
 

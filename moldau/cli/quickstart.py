@@ -1,7 +1,4 @@
-"""`moldau quickstart`: a broker, this machine's log files, and a group that counts their lines. The wiring only.
-
-`child` runs the broker, `follow` reads the files, `pipeline` carries and counts, `live` shows.
-"""
+"""`moldau quickstart`: wires up a broker, a follower of this machine's log files, and a group that counts lines."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ from moldau.cli.interrupts import held_interrupts, interrupted_by_signals
 from moldau.cli.invocation import activation, program
 from moldau.cli.options import output_option
 from moldau.cli.output import emit_object, end_of_path, message, table
-from moldau.cli.severity import SEVERITIES
+from moldau.connect.files.severity import SEVERITIES
 
 if TYPE_CHECKING:
     from moldau.cli.child import BrokerChild
@@ -41,7 +38,7 @@ _SHOW_EVERY_S = 0.25
 
 @dataclass(slots=True)
 class Run:
-    """One run of the quickstart, wired up."""
+    """The parts of one quickstart run."""
 
     address: str
     data_dir: Path
@@ -52,7 +49,7 @@ class Run:
     activation: str = ""
 
     def step(self, after_each: Callable[[], None]) -> bool:
-        """Carry what is new, with a call after each piece; whether there was something."""
+        """Produce new lines, calling `after_each` after each chunk. Returns whether there were any."""
         chunks = self.follower.poll(time.time_ns() // 1_000_000)
         for chunk in chunks:
             self.pipeline.feed([chunk])
@@ -63,23 +60,24 @@ class Run:
         return bool(chunks)
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @click.argument("paths", metavar="[PATH...]", nargs=-1, type=click.Path(exists=True))
 @data_dir_option
-@click.option("--once", is_flag=True, help="End when every line that is there now is through, and sum up.")
-@click.option("-b", "--bootstrap", metavar="HOST:PORT", help="Use this Kafka instead of starting a broker.")
-@click.option("--topic", default=TOPIC, show_default=True, help="Where the lines go.")
+@click.option("--once", is_flag=True, help="Process the existing lines, print a summary and exit.")
+@click.option("-b", "--bootstrap", metavar="HOST:PORT", help="Use this cluster instead of starting a broker.")
+@click.option("--topic", default=TOPIC, show_default=True, help="The topic for the log lines.")
 @output_option
 def quickstart(
     paths: tuple[str, ...], data_dir: str | None, once: bool, bootstrap: str | None, topic: str, output: str
 ) -> int:
-    """See it work: start a broker, follow log files into a topic, count their lines live.
+    """Run a demo: start a broker, stream log files into a topic, and count their lines live.
 
-    PATH are files or folders; without any, the readable text files under /var/log and the broker's own log. Each
-    file's lines keep their order (the file is the key) and know their place in it, so that a second run goes on where
-    the first one stopped, even after a kill. A consumer group of two counts them by source, severity and minute.
+    PATH is a file or directory. The default is the readable text files in /var/log and the broker's own log. Each
+    record has its file as key, which keeps the lines in order, and carries its position in the file, so the next run
+    resumes where this one stopped, even after a kill. A consumer group of two counts the lines by source, severity and
+    minute.
 
-    Without a terminal it ends by itself, as with --once. Its exit code is 6 if lines read and lines counted differ.
+    Without a terminal it behaves as with --once. Exits with 6 if the numbers of lines read and counted differ.
 
     \b
     Examples:
@@ -91,7 +89,7 @@ def quickstart(
     with interrupted_by_signals(), _broker(place, bootstrap) as (broker, address):
         run: Run | None = None
         try:
-            with held_interrupts():  # in a callback of the client's library one would be lost
+            with held_interrupts():  # an interrupt in a librdkafka callback would be lost
                 run = _started(paths, place, topic, broker, address, once=not live)
             if live:
                 _watch(run)
@@ -228,7 +226,7 @@ def _picture(run: Run, read_rate: Any, count_rate: Any, now: float) -> Picture:
         count_rate=count_rate.at(now, counted),
         lag=pipeline.lag(),
         left_out=len(run.follower.left_out),
-        notes=["The usual port was taken: mind the address."] if moved else [],
+        notes=["The default port was in use: note the address."] if moved else [],
         activation=run.activation,
     )
 
@@ -238,12 +236,12 @@ def _minute_text(minute: int) -> str:
 
 
 def _width() -> int | None:
-    """The columns of the terminal, if the summary goes to one."""
+    """The terminal's width; None if standard output is not a terminal."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
 def _page(summary: dict[str, Any], width: int | None) -> Iterator[str]:
-    """The summary in words. Its table fits a terminal of `width` columns; None: no terminal, nothing is cut."""
+    """The summary as text. Paths are shortened to fit `width` columns, unless that is None."""
     sources = summary["sources"]
     shown = [severity for severity in SEVERITIES if any(severity in found["severities"] for found in sources.values())]
     rows = [

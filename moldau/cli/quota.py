@@ -1,4 +1,4 @@
-"""`moldau quota`: how much clients may use. The asking is `moldau.client.quotas`'."""
+"""`moldau quota`: manage client quotas."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ DEFAULT = "<default>"
 _ENTITY_OPTIONS = (("user", "user"), ("client_id", "client-id"), ("ip", "ip"))
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def quota() -> None:
-    """List, set and delete quotas of clients."""
+    """List, set and delete client quotas."""
 
 
 def entity_options(command: C) -> C:
-    """The options that say whose quota it is."""
+    """The options that select a quota entity."""
     for name, kind in reversed(_ENTITY_OPTIONS):
-        text = f"The {kind} it is for; {DEFAULT}: every one without a quota of its own."
+        text = f"The {kind} that the quota applies to; {DEFAULT} means every one without its own quota."
         command = click.option(f"--{kind}", name, metavar="NAME", help=text)(command)
     return command
 
@@ -57,8 +57,10 @@ def list_quotas(connection: Connection, output: str) -> None:
 @client_overrides
 @connection_options
 def set_quotas(connection: Connection, pairs: tuple[str, ...], **names: str | None) -> None:
-    """Set quotas: producer_byte_rate, consumer_byte_rate (bytes a second), request_percentage,
-    controller_mutation_rate; of an ip: connection_creation_rate.
+    """Set quotas.
+
+    KEY is producer_byte_rate or consumer_byte_rate (bytes per second), request_percentage or controller_mutation_rate.
+    With --ip it is connection_creation_rate.
 
     \b
     Example:
@@ -95,13 +97,9 @@ def _entity(names: dict[str, str | None]) -> Entity:
         if names[name] is not None
     }
     if not entity:
-        raise CliError("whose quota is it? Give --user, --client-id or --ip", code=Exit.USAGE)
+        raise CliError("select the quota entity with --user, --client-id or --ip", code=Exit.USAGE)
     return entity
 
 
 def _entity_name(entity: Entity, kind: str) -> str | None:
     return None if kind not in entity else DEFAULT if entity[kind] is None else entity[kind]
-
-
-# Its older name, for programs that use it.
-whose = entity_options

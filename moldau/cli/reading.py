@@ -1,7 +1,7 @@
-"""What `consume` reads: partitions or a group's share, from where, and until when. It prints nothing.
+"""The consumer of `moldau consume`: assignment, start offsets and stop conditions. It prints no records.
 
-Without a group the partitions are assigned by hand and nothing is committed. With one, a batch's offsets
-are stored only when `done` is called for it, and committed when the reader closes or every few seconds.
+Without a group, partitions are assigned manually and nothing is committed. With a group, a batch's offsets are stored
+only after it was processed, and are committed every few seconds and on close.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Self
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
-from moldau.cli.early_times import warn_of_early_time
+from moldau.cli.bounds import warn_of_early_time
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.filters import Keep
 from moldau.cli.last import Key, last_offsets
@@ -25,17 +25,17 @@ from moldau.client.errors import DiskTrouble, NotFound
 from moldau.client.start import From, Start, parse_start
 from moldau.client.trouble_watch import TroubleWatch
 
-# Most messages handled at once, and how long one wait for the first of them lasts (a Ctrl-C waits as long).
+# The most records per batch, and how long one poll blocks (which also delays Ctrl-C).
 _BATCH = 10_000
 _POLL_S = 0.2
 _UNKNOWN_TOPIC = frozenset({3, 100})
-# After these the client goes on by itself: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
-# and output that nobody took for minutes (a pager).
+# Errors that the client recovers from: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and an
+# exceeded max.poll.interval.ms (when a pager blocks the output).
 _PASSING = frozenset({14, 15, 16, KafkaError._MAX_POLL_EXCEEDED})
 
 
 class Reader:
-    """Batches of messages. Use as a context manager: leaving it leaves the group."""
+    """Yields batches of records. Use it as a context manager: exiting leaves the group."""
 
     def __init__(
         self,
@@ -57,17 +57,17 @@ class Reader:
         self._group = group
         self._left = count
         self.prepare: Callable[[Message], None] | None = None  # called with each record before `keep` sees it
-        self.keep: Keep | None = None  # which records count; those that do not are committed all the same
+        self.keep: Keep | None = None  # the record filter; offsets of dropped records are committed too
         self._warnings = Troubles()
         self._trouble = TroubleWatch(connection)
         self._stop = stop
         self._ends: dict[Key, int] = {}
-        # Partitions still to read to their ends; None while a group has not told us ours.
+        # Partitions that have not reached their end; None until the group has assigned ours.
         self._open: set[Key] | None = None
-        # Of the last batch: its records, also those that were not kept, and the ends of partitions that were reached.
+        # From the last batch: its records before filtering, and the partition ends that it reached.
         self._read: Sequence[Message] = ()
         self._ended: dict[Key, int] = {}
-        self._revoked: set[Key] = set()  # partitions that were taken from us while the last batch was collected
+        self._revoked: set[Key] = set()  # partitions revoked while the last batch was collected
 
     def __enter__(self) -> Self:
         self._consumer = self._make_consumer()
@@ -84,9 +84,9 @@ class Reader:
         self._consumer.close()
 
     def batches(self, between: Callable[[], None] = lambda: None) -> Iterator[list[Message]]:
-        """Batches until the count is reached or, with `stop`, every partition is at its end; else for ever.
+        """Yield batches until `count` is reached or, with `stop`, every partition is at its end.
 
-        `between` is called before each wait for records, several times a second; what it raises ends the reading.
+        `between` is called before each poll, several times a second. It may raise to stop the loop.
         """
         heard_s = time.monotonic()
         while self._left != 0 and (not self._stop or self._open is None or self._open):
@@ -113,11 +113,11 @@ class Reader:
             heard_s = time.monotonic()
 
     def done(self) -> None:
-        """The last batch is out: its offsets may be committed, those of records that were not kept too."""
+        """Store the offsets of the last batch for commit, including those of records that were filtered out."""
         if self._group is None:
             return
         nexts = {_key(record): (record.offset() or 0) + 1 for record in self._read}
-        # The end may lie behind the last record: markers of transactions take offsets as well.
+        # The end offset may be beyond the last record, because transaction markers take offsets too.
         for key, end in self._ended.items():
             nexts[key] = max(end, nexts.get(key, 0))
         if not nexts:
@@ -126,12 +126,12 @@ class Reader:
         try:
             self._consumer.store_offsets(offsets=offsets)
         except KafkaException as error:
-            # The group took the partitions away in between: their next owner reads these records again.
+            # The partitions were revoked meanwhile: their next owner reads these records again.
             if error.args[0].code() != KafkaError._STATE:
                 raise
 
     def _check_cluster(self, silent_s: float) -> None:
-        """Raise what keeps records from coming: for good, or for too long when there are some."""
+        """Raise if the cluster has a permanent problem, or if expected records have not arrived in time."""
         with suppress(DiskTrouble):  # a full disk can be read
             self._trouble.check()
         if self._stop and self._open and silent_s > self._connection.timeout_s:
@@ -149,12 +149,12 @@ class Reader:
             "group.id": self._group or "moldau-consume",
             "auto.offset.reset": "latest" if self._start.kind is From.END else "earliest",
             "error_cb": self._on_error,
-            # Bulk: a deep queue, and no second of waiting each time it was full. 64 MB (librdkafka's default) bound it.
+            # For throughput: a deep queue (still bounded by librdkafka's 64 MB), and a short backoff when it is full.
             "queued.min.messages": 1_000_000,
             "fetch.queue.backoff.ms": 10,
         }
         if self._stop:
-            # Leaving waits for the fetch that is under way.
+            # Closing waits for the fetch in flight.
             settings["fetch.wait.max.ms"] = 50
         return self._connection.consumer(settings)
 
@@ -176,7 +176,7 @@ class Reader:
         known = self._consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic]
         if known.error is not None:
             if known.error.code() in _UNKNOWN_TOPIC:
-                raise NotFound(f"topic {topic} is not there")
+                raise NotFound(f"topic {topic} does not exist")
             raise KafkaException(known.error)
         missing = self._partitions - set(known.partitions)
         if missing:
@@ -199,7 +199,7 @@ class Reader:
         known = self._consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic].partitions
         if partition in known and known[partition].leader < 0:
             raise CliError(
-                f"partition {partition} of topic {topic} has no leader: the brokers that hold it do not run",
+                f"partition {partition} of topic {topic} has no leader: the brokers that host it are down",
                 code=Exit.TIMEOUT,
                 hint="start them, or read other partitions with -p; `moldau cluster health` lists all without a leader",
             )
@@ -211,7 +211,7 @@ class Reader:
             return {key: self._start.offset(*bound) for key, bound in bounds.items()}
         asked = [TopicPartition(topic, partition, self._start.number) for topic, partition in bounds]
         found = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
-        # Nothing at or after that time: the broker answers -1.
+        # The broker returns -1 if no record is at or after that time.
         ats = {(at.topic, at.partition): at.offset for at in found}
         return {key: ats[key] if ats[key] >= 0 else bounds[key][1] for key in bounds}
 
@@ -223,12 +223,12 @@ class Reader:
     def _on_revoke(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
         revoked = {(at.topic, at.partition) for at in partitions}
         self._revoked |= revoked
-        # Members that give up all they have at each rebalance are told next what they get.
+        # An eager rebalance revokes everything, and the new assignment follows.
         self._open = (self._open or set()) - revoked if self._keeps_partitions else None
 
     @property
     def _keeps_partitions(self) -> bool:
-        """Whether a rebalance takes from us only what another member gets."""
+        """Whether rebalances are incremental: they revoke only the partitions that move."""
         settings = self._connection.settings
         cooperative = "cooperative" in settings.get("partition.assignment.strategy", "")
         return cooperative or settings.get("group.protocol") == "consumer"
@@ -246,15 +246,15 @@ class Reader:
         return records
 
     def _before_end(self, record: Message) -> bool:
-        """Whether the record was there when we began; the last such one closes its partition."""
+        """Whether the record is before the end offset noted at startup. The last such record finishes its partition."""
         key, offset = _key(record), record.offset() or 0
-        end = self._ends.get(key, 0)  # a partition that is newer than that had none
+        end = self._ends.get(key, 0)  # a partition that was added later had no records
         if offset >= end - 1:
             self._close(key)
         return offset < end
 
     def _heed(self, event: Message) -> None:
-        """The end of a partition, or an error. Raises KafkaException."""
+        """Handle a partition EOF or an error. Raises KafkaException."""
         error, key = event.error(), _key(event)
         if error is None or (self._group is None and not matters_without_group(error)):
             return
@@ -263,7 +263,7 @@ class Reader:
             return
         if error.code() != KafkaError._PARTITION_EOF:
             raise KafkaException(error)
-        # Behind records that came after our end there are some that we have not written out.
+        # Ignore the EOF of a finished partition: it lies after newer records that were not printed.
         if not self._stop or (self._open is not None and key in self._open):
             self._ended[key] = event.offset() or 0
         self._close(key)
@@ -290,6 +290,6 @@ def _check_group_use(group: str, start: Start, partitions: Sequence[int]) -> Non
     if not group:
         raise CliError("--group is empty", code=Exit.USAGE)
     if partitions:
-        raise CliError("a group hands out the partitions: --partition goes without --group", code=Exit.USAGE)
+        raise CliError("give --partition or --group, not both: the group assigns the partitions", code=Exit.USAGE)
     if start.kind not in (From.START, From.END):
-        raise CliError("with --group, --offset is start or end", code=Exit.USAGE)
+        raise CliError("with --group, --offset must be start or end", code=Exit.USAGE)

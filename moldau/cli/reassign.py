@@ -1,4 +1,4 @@
-"""`moldau reassign`: partitions given to other brokers. What should move is `moldau.client.balancing`'s."""
+"""`moldau reassign`: plan, start, watch and cancel partition reassignments."""
 
 from __future__ import annotations
 
@@ -37,15 +37,15 @@ from moldau.client.reassignments import (
 from moldau.core.base.errors import MoldauError
 
 
-@click.group("reassign", context_settings={"help_option_names": ["-h", "--help"]})
+@click.group("reassign")
 def reassign_group() -> None:
-    """Move partitions between brokers: plan, apply, status, throttle, wait, cancel."""
+    """Reassign partitions to other brokers."""
 
 
 @reassign_group.command("plan")
 @click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only this topic; may be repeated.")
-@click.option("--without", type=int, multiple=True, metavar="ID", help="Take everything from this broker.")
-@click.option("--replication-factor", "factor", type=click.IntRange(min=1), help="Another number of replicas.")
+@click.option("--without", type=int, multiple=True, metavar="ID", help="Move all replicas off this broker.")
+@click.option("--replication-factor", "factor", type=click.IntRange(min=1), help="The new replication factor.")
 @click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the plan for `apply`.")
 @client_overrides
 @connection_options
@@ -58,7 +58,7 @@ def make_plan(
     factor: int | None,
     save: click.utils.LazyFile | None,
 ) -> None:
-    """Say which partitions should move so that all brokers have equal shares. Nothing is changed.
+    """Plan a reassignment that balances the brokers. It changes nothing.
 
     \b
     Example: retire broker 3
@@ -66,28 +66,29 @@ def make_plan(
       moldau reassign apply plan.json
     """
     admin = Cluster(connection)
-    moving = under_way(connection)  # first: a move that ends meanwhile is still known
+    moving = under_way(connection)  # read first, so that a reassignment that finishes meanwhile is not missed
     now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
     every = destinations(now, moving)
     partitions = {key: replicas for key, replicas in every.items() if not topics or key[0] in topics}
     names = sorted({name for name, _ in partitions})
     missing = set(topics) - set(names)
     if missing:
-        raise CliError(f"topic {min(missing)} is not there", code=Exit.NOT_FOUND, hint="`moldau topic list` lists them")
+        hint = "`moldau topic list` lists the topics"
+        raise CliError(f"topic {min(missing)} does not exist", code=Exit.NOT_FOUND, hint=hint)
     brokers = admin.description().brokers
     racks = {broker.id: broker.rack or "" for broker in brokers if broker.id not in without}
     unknown = set(without).difference((broker.id for broker in brokers), *now.values())
     if unknown:
         hint = "`moldau cluster brokers` lists them"
-        raise CliError(f"broker {min(unknown)} is not there", code=Exit.NOT_FOUND, hint=hint)
+        raise CliError(f"broker {min(unknown)} was not found", code=Exit.NOT_FOUND, hint=hint)
     for away in sorted({id for replicas in partitions.values() for id in replicas}.difference(racks, without)):
-        message(f"warning: broker {away} does not run: the plan takes everything from it")
+        message(f"warning: broker {away} is not running: the plan moves all replicas off it")
     besides = [replicas for key, replicas in every.items() if key not in partitions]
     confined = confined_topics(connection, names)
     try:
         moves = plan(partitions, racks, factor=factor, confined=confined, besides=besides)
     except CannotPlace as error:
-        raise CliError(str(error), code=Exit.USAGE, hint="add brokers, or ask for fewer replicas") from None
+        raise CliError(str(error), code=Exit.USAGE, hint="add brokers, or lower the replication factor") from None
     rows = [
         {"topic": move.topic, "partition": move.partition, "from": list(move.before), "to": list(move.after)}
         for move in moves
@@ -101,17 +102,18 @@ def make_plan(
 
 @reassign_group.command()
 @click.argument("file", type=click.File())
-@click.option("--throttle", "rate", type=RATE, help="Bytes per second and broker for the copying, as in 50MB.")
-@click.option("--wait/--no-wait", "waiting", default=None, help="Wait for the moves.  [default: only with --throttle]")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("--throttle", "rate", type=RATE, help="Limit replication, in bytes per second per broker, such as 50MB.")
+@click.option("--wait/--no-wait", "waiting", default=None, help="Wait until done.  [default: only with --throttle]")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 def apply(
     connection: Connection, file: click.utils.LazyFile, rate: int | None, waiting: bool | None, yes: bool
 ) -> None:
-    """Begin what a plan says (- for standard input). Plans of Apache Kafka's tool are accepted, too.
+    """Start the reassignments in a plan.
 
-    With --throttle the command waits for the moves, and then removes the throttle.
+    FILE is a plan from `reassign plan` or Apache Kafka's kafka-reassign-partitions; use - for standard input. With
+    --throttle the command waits until they finish, then removes the throttle.
     """
     try:
         text = file.read()
@@ -123,7 +125,7 @@ def apply(
         return
     if names_log_dirs(text):
         message("warning: log_dirs in the plan are ignored: each broker chooses the log directory")
-    confirm(f"Give {len(targets)} partitions to other brokers?", yes=yes)
+    confirm(f"Reassign {len(targets)} partitions to other brokers?", yes=yes)
     try:
         if rate is not None:
             throttle_plan(connection, targets, rate)
@@ -133,7 +135,7 @@ def apply(
             with suppress(MoldauError):  # the first error is the one to report
                 release_idle(connection, targets.__contains__)
         raise
-    message(f"{len(targets)} partitions are on their way; `moldau reassign status` shows them")
+    message(f"{len(targets)} partitions are being reassigned; `moldau reassign status` shows them")
     if waiting or (waiting is None and rate is not None):
         wait_and_release(connection, targets)
     elif rate is not None:
@@ -145,16 +147,16 @@ def apply(
 @connection_options
 @output_option
 def status(connection: Connection, output: str) -> None:
-    """List the partitions that are on their way."""
+    """List the reassignments in progress."""
     found = under_way(connection)
     emit_rows(output, ("topic", "partition", "replicas", "adding", "removing"), [asdict(each) for each in found])
     report_throttle(connection, found)
     if not found:
-        message("nothing is on its way")
+        message("no reassignment is in progress")
         return
     busy = Counter(broker for each in found for broker in each.adding)
     copying = ", ".join(f"broker {broker} copies {count}" for broker, count in sorted(busy.items()))
-    message(f"{len(found)} on their way: {copying or 'brokers give up their replicas'}")
+    message(f"{len(found)} in progress: {copying or 'replicas are being removed'}")
 
 
 @reassign_group.command()
@@ -162,11 +164,14 @@ def status(connection: Connection, output: str) -> None:
 @client_overrides
 @connection_options
 def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
-    """Call off what is on its way: partitions stay where they were, and their throttle is removed."""
+    """Cancel the reassignments in progress.
+
+    Partitions keep their original replicas, and their throttle is removed.
+    """
     found = [each for each in under_way(connection) if not topics or each.topic in topics]
     if found:
         reassign(connection, {(each.topic, each.partition): None for each in found})
-    message(f"{len(found)} called off")
+    message(f"{len(found)} cancelled")
     release_idle(connection, lambda key: not topics or key[0] in topics)
 
 

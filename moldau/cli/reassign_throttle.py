@@ -52,7 +52,10 @@ RATE = Rate()
 @client_overrides
 @connection_options
 def throttle(connection: Connection, rate: str) -> None:
-    """Set, change or remove the throttle of the moves in progress. RATE is bytes per second and broker, as in 50MB."""
+    """Change or remove the throttle of running reassignments.
+
+    RATE is bytes per second per broker, such as 50MB.
+    """
     if rate == OFF:
         if not release(connection, lambda _: True):
             message("no partition is throttled")
@@ -70,7 +73,7 @@ def throttle(connection: Connection, rate: str) -> None:
 @client_overrides
 @connection_options
 def wait(connection: Connection) -> None:
-    """Wait until no partition is being moved, then remove the throttle."""
+    """Wait for all reassignments, then remove the throttle."""
     wait_and_release(connection, None)
 
 
@@ -133,7 +136,7 @@ def wait_and_release(connection: Connection, keys: Collection[Key] | None) -> No
 
 
 def report_throttle(connection: Connection, moves: Sequence[Reassignment]) -> None:
-    """Tell the rate of the moves, and warn of a throttle that has outlived its move."""
+    """Print the throttle rate, and warn about throttled partitions that are no longer being reassigned."""
     with Brokers(connection) as brokers:
         throttled = throttling.partitions_of(throttling.replica_lists(brokers))
         try:

@@ -1,7 +1,6 @@
-"""`moldau produce` and `moldau consume`: lines and records in bulk between the shell and a topic.
+"""`moldau produce` and `moldau consume`: copy records between the shell and a topic.
 
-Both loops handle whole batches and do nothing per record but what was asked for. How a record is shown is
-`format`'s, where reading starts is `start`'s, what is read until when is `reading`'s.
+Both loops work on whole batches and do only the per-record work that the options require.
 """
 
 from __future__ import annotations
@@ -28,29 +27,29 @@ registry_option = click.option(
     "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help="The schema registry.  [default: the profile's]"
 )
 
-# How long records that are on their way are waited for after Ctrl-C or an error.
+# How long to wait for in-flight records after Ctrl-C or an error.
 _LEAVE_S = 0.4
 _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @click.argument("topic")
 @click.option("-k", "--key", help="The key of every record.")
-@click.option("-K", "--key-separator", metavar="TEXT", help="Each line is KEY TEXT VALUE.")
+@click.option("-K", "--key-separator", metavar="TEXT", help="Split each line into key and value at this text.")
 @click.option(
     "-H", "--header", "headers", type=KEY_VALUE, multiple=True, help="A header of every record; may be repeated."
 )
-@click.option("-p", "--partition", type=click.IntRange(min=0), help="The partition; else by key, or spread.")
-@click.option("-z", "--compression", type=click.Choice(_CODECS), help="The codec of the batches.")
+@click.option("-p", "--partition", type=click.IntRange(min=0), help="The partition.  [default: by key]")
+@click.option("-z", "--compression", type=click.Choice(_CODECS), help="The compression codec.")
 @click.option(
     "--acks",
     type=click.Choice(["0", "1", "all"]),
     default="all",
     show_default=True,
-    help="When a record counts as written.",
+    help="The replica acknowledgements to wait for.",
 )
 @click.option(
-    "-Z", "--tombstones", is_flag=True, help="An empty value is null, which deletes its key in a compacted topic."
+    "-Z", "--tombstones", is_flag=True, help="Send empty values as null, which deletes the key in a compacted topic."
 )
 @click.option(
     "-i",
@@ -59,15 +58,15 @@ _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
     type=click.Choice(["lines", "ndjson"]),
     default="lines",
     show_default=True,
-    help="ndjson is what `consume --output ndjson` writes; key, value and headers are taken from it.",
+    help="The input format. ndjson reads key, value and headers as `consume --output ndjson` writes them.",
 )
 @click.option(
     "-s",
     "--schema",
     metavar="WHICH",
-    help="Values are JSON for this schema: a file, which is registered for TOPIC, an id, or latest.",
+    help="Serialize JSON values with this schema: a file (it is registered for TOPIC), a schema id, or latest.",
 )
-@click.option("--key-schema", metavar="WHICH", help="The same for keys.")
+@click.option("--key-schema", metavar="WHICH", help="Like --schema, for keys.")
 @registry_option
 @client_overrides
 @connection_options
@@ -81,7 +80,7 @@ def produce(
     url: str | None,
     **given: Any,
 ) -> None:
-    """Write the lines of standard input to TOPIC, one record each.
+    """Produce each line of standard input as a record to TOPIC.
 
     \b
     Examples:
@@ -107,7 +106,7 @@ def produce(
         emit_object(output, summary, list)
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
 @click.option(
     "-o",
@@ -116,12 +115,12 @@ def produce(
     default="start",
     show_default=True,
     metavar="WHERE",
-    help="Where to begin: start, end, -N (the last N of each partition), an offset, or @TIME (ms or ISO-8601).",
+    help="Where to start: start, end, -N (the last N per partition), an offset, or @TIME (epoch ms or ISO-8601).",
 )
-@click.option("--exit", "stop", is_flag=True, help="End at the offsets that were the ends when it began.")
-@click.option("-n", "--count", type=click.IntRange(min=1), help="End after this many records.")
+@click.option("--exit", "stop", is_flag=True, help="Exit at the end offsets that the partitions had at startup.")
+@click.option("-n", "--count", type=click.IntRange(min=1), help="Exit after this many records.")
 @click.option(
-    "-g", "--group", help="Read as a member of this group and commit. -o is then for partitions without a commit."
+    "-g", "--group", help="Join this consumer group and commit offsets. -o applies only without a committed offset."
 )
 @click.option(
     "-f", "--format", "form", metavar="FORMAT", help=r"How to print a record, such as '%t %p %o %k %v\n' (see below)."
@@ -142,7 +141,7 @@ def produce(
     type=KEY_VALUE,
     multiple=True,
     metavar="NAME=GLOB",
-    help="Only records with such a header. Several globs of a kind are alternatives; -n counts what passes.",
+    help="Only records with a matching header. Repeated filters of one kind are alternatives; -n counts matches.",
 )
 @click.option("-d", "--decode", is_flag=True, help="Show keys and values that have a schema in the registry as JSON.")
 @registry_option
@@ -158,10 +157,10 @@ def consume(
     url: str | None,
     **given: Any,
 ) -> None:
-    """Print the records of TOPIC, and go on with what arrives, until Ctrl-C, --exit or -n.
+    """Print the records of TOPIC, and follow new ones until Ctrl-C, --exit or -n.
 
     \b
-    The format language:
+    Fields and escapes of --format:
       %t topic      %p partition   %o offset      %T timestamp, ms   %h headers
       %k key        %v value       %K key length  %V value length    %% percent
       \\n \\t \\r \\0 \\\\ \\xHH
@@ -197,19 +196,19 @@ def consume(
         try:
             for batch in reader.batches(between):
                 sink.write(batch)
-                # Written before the offsets are stored: a record is committed only when it is out.
+                # Write before storing the offsets: a record is committed only after it was printed.
                 reader.done()
         except BrokenPipeError:
-            ending.begin()  # `| head` has what it wants, and waits for nothing that a broker may still make us wait for
+            ending.begin()  # `| head` is done: do not let a slow broker delay the exit
             raise
         except KeyboardInterrupt:
-            sink.close()  # the usual end of a live view: what was written is whole, also as one JSON array
+            sink.close()  # the usual way to stop: leave complete output, such as a closed JSON array
             raise
         sink.close()
 
 
 def _write(connection: Connection, topic: str, shape: Shape, ending: Ending) -> Writer:
-    """Standard input into the topic, all of it."""
+    """Produce all of standard input to the topic."""
     from moldau.cli.writing import Parser, Writer
 
     parser, descriptor = Parser(shape), sys.stdin.fileno()
@@ -224,20 +223,22 @@ def _write(connection: Connection, topic: str, shape: Shape, ending: Ending) -> 
             ending.check()
         writer.flush()
     except BaseException as error:
-        # The records before a line that is none are still to arrive; what the cluster does not take is not waited for.
+        # After an invalid line, let the earlier records arrive. After other errors, wait only briefly.
         writer.leave(connection.timeout_s if isinstance(error, CliError | ConfigError) else _LEAVE_S)
         raise
     return writer
 
 
 def _sink(output: str, form: str | None) -> Any:
-    from moldau.cli import sinks
+    from moldau.cli.format import FormatSink, JsonSink
 
     if output == "name":
-        raise CliError("name is not a form of records", code=Exit.USAGE)
+        raise CliError("consume does not support --output name", code=Exit.USAGE)
     if output == "table":
         try:
-            return sinks.FormatSink(sys.stdout.buffer, form if form is not None else r"%v\n")
+            return FormatSink(sys.stdout.buffer, form if form is not None else r"%v\n")
         except ValueError as error:
-            raise CliError(str(error), code=Exit.USAGE, hint="`moldau consume --help` lists the language") from None
-    return sinks.JsonSink(sys.stdout.buffer, as_list=output == "json")
+            raise CliError(
+                str(error), code=Exit.USAGE, hint="`moldau consume --help` lists the format fields"
+            ) from None
+    return JsonSink(sys.stdout.buffer, as_list=output == "json")

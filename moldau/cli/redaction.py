@@ -1,4 +1,4 @@
-"""Secrets taken out of texts that are to be shown to others: known values, and what looks like one. Pure."""
+"""Redacts secrets from text: known secret values, and anything that looks like a secret."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from moldau.security.jaas import jaas_options
 
 HIDDEN = "[hidden]"
 
-# Shorter ones would take away half of the text, and protect nobody.
+# Redacting shorter values would remove much of the text and protect nothing.
 SHORTEST = 4
 
 _NAMES = r"pass(?:word|wd|phrase)|secret|token|credential|api[._-]?key|private[._-]?key|jaas|keystore\.key"
@@ -30,12 +30,12 @@ _LOOKS = [
 
 
 def is_secret_name(name: str) -> bool:
-    """Whether what has this name may be a secret."""
+    """Whether a setting or variable of this name may hold a secret."""
     return _SECRET_NAME.search(name) is not None
 
 
 def secrets_in(named: Mapping[str, str]) -> set[str]:
-    """The secrets among settings or variables: whole values, and the passwords that login modules hold."""
+    """The secrets in settings or variables: whole values, and the passwords in JAAS configs."""
     found: set[str] = set()
     for name, text in named.items():
         if not is_secret_name(name) or name.lower().endswith(_HARMLESS):
@@ -50,7 +50,7 @@ def secrets_in(named: Mapping[str, str]) -> set[str]:
 
 
 class Redactor:
-    """Takes the known secrets out, and what looks like others."""
+    """Replaces the known secrets, and text that matches a secret pattern."""
 
     def __init__(self, known: Iterable[str]) -> None:
         texts = sorted({each for each in known if len(each) >= SHORTEST}, key=len, reverse=True)

@@ -1,4 +1,4 @@
-"""`moldau registry`: the schema registry as a process. It is `moldau.registry`'s."""
+"""`moldau registry`: run the schema registry."""
 
 from __future__ import annotations
 
@@ -17,12 +17,14 @@ RETRY_S = 0.5
 
 
 @click.command()
-@click.option("--listener", default="127.0.0.1:8081", show_default=True, metavar="HOST:PORT", help="Where it serves.")
+@click.option(
+    "--listener", default="127.0.0.1:8081", show_default=True, metavar="HOST:PORT", help="The listen address."
+)
 @click.option(
     "--advertise",
     default="",
     metavar="URL",
-    help="How other registries of the group reach this one.  [default: the listener's address]",
+    help="The URL at which other instances reach this one.  [default: the listener's address]",
 )
 @click.option(
     "--certificate",
@@ -35,17 +37,17 @@ RETRY_S = 0.5
     "names",
     multiple=True,
     metavar="HOST",
-    help="A host name by which clients call it, where the cluster has no logins; may be repeated.",
+    help="A host name that clients may use if the cluster has no authentication; may be repeated.",
 )
-@click.option("--topic", default="_schemas", show_default=True, help="The topic that holds the schemas.")
-@click.option("--group", default="moldau-registry", show_default=True, help="The group that chooses who writes.")
+@click.option("--topic", default="_schemas", show_default=True, help="The topic that stores the schemas.")
+@click.option("--group", default="moldau-registry", show_default=True, help="The group that elects the leader.")
 @click.option(
     "--max-json-depth",
     type=click.IntRange(10, 250),
     default=100,
     show_default=True,
     metavar="N",
-    help="How deeply the JSON of a request may be nested.",
+    help="The maximum nesting depth of a request's JSON.",
 )
 @client_overrides
 @connection_options
@@ -59,10 +61,11 @@ def registry(
     group: str,
     max_json_depth: int,
 ) -> int:
-    """Serve the schema registry's REST API until Ctrl-C or SIGTERM.
+    """Run the schema registry until Ctrl-C or SIGTERM.
 
-    Serializers, Kafka Connect and consoles that know Confluent's registry use it as it is. The schemas are in the
-    topic _schemas. Start it on several machines, and another one takes over when the one that writes ends.
+    Its REST API is compatible with Confluent's registry, so serializers, Kafka Connect and consoles work unchanged.
+    Schemas are stored in the topic _schemas. With several instances, one is the leader and another takes over if it
+    stops.
 
     \b
     Example:
@@ -77,7 +80,7 @@ def registry(
     _log()
     host, port = parse_listener(listener)
     if listener.startswith("https") and not certificate:
-        raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="--certificate PATH names them")
+        raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
     stopping = Stopping()
     _wait_for_broker(connection)
     settings = Settings(host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth)
@@ -86,14 +89,16 @@ def registry(
     except OSError as error:
         raise CliError(
             f"the registry cannot listen on {listener}: {error.strerror or error}",
-            hint="--listener HOST:PORT names another address",
+            hint="--listener HOST:PORT selects another address",
         ) from None
     with stopped_by_signals(stopping):
         try:
             running.start()
-            message(f"the schema registry serves {running.url}; Ctrl-C ends it")
+            message(f"the schema registry serves {running.url}; Ctrl-C stops it")
             if not running.asks_for_login and not _is_loopback(host):
-                message("warning: the cluster has no logins, so everybody who reaches this address may change schemas")
+                message(
+                    "warning: the cluster has no authentication: anyone who reaches this address can change schemas"
+                )
             while not stopping.wait(1.0):
                 pass
         finally:
@@ -102,7 +107,7 @@ def registry(
 
 
 def _wait_for_broker(connection: Connection) -> None:
-    """Both may be started at once. Raises NotListening when the time is over."""
+    """The broker may still be starting. Raises NotListening after the timeout."""
     import time
 
     from moldau.client.errors import NotListening
@@ -118,7 +123,7 @@ def _wait_for_broker(connection: Connection) -> None:
 
 
 def _log() -> None:
-    """What happens later (who leads, why nothing can be written) goes to standard error."""
+    """Log leader changes and write failures to standard error."""
     import logging
 
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.WARNING)

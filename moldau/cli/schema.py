@@ -1,4 +1,4 @@
-"""`moldau schema`: the schemas of a registry. It is asked by `moldau.registry.client`."""
+"""`moldau schema`: manage the schemas in a registry through its REST API."""
 
 from __future__ import annotations
 
@@ -30,24 +30,24 @@ _NOT_FOUND, _INCOMPATIBLE = 404, 409
 _DENIED = (401, 403)
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def schema() -> None:
-    """List, register, check, compare and delete the schemas of a registry: ours, Confluent's or one that is like it."""
+    """Manage schemas in any registry that has Confluent's REST API."""
 
 
 def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """--registry, --profile, --command-config, -X, --timeout, as `client`; a registry's refusal gets an exit code."""
+    """Turns the connection options into `client`, and the registry's errors into messages and exit codes."""
 
     @click.option(
         "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help=f"The registry.  [default: {DEFAULT_URL}]"
     )
-    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A profile that names a registry and a login.")
+    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A profile with a registry URL and credentials.")
     @click.option(
         "--command-config",
         envvar="MOLDAU_COMMAND_CONFIG",
         type=click.Path(exists=True, dir_okay=False),
         metavar="FILE",
-        help="Client settings: sasl.username and sasl.password are the login, ssl.ca.location is for https.",
+        help="Client settings: sasl.username and sasl.password as credentials, ssl.ca.location for https.",
     )
     @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
     @click.option(
@@ -70,7 +70,7 @@ def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
         try:
             return command(*args, client=client, **kwargs)
         except RegistryUnreachable as error:
-            hint = "`moldau registry` starts one; --registry URL names another address"
+            hint = "`moldau registry` starts one; --registry URL selects another address"
             raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
         except RegistryRefused as error:
             raise refusal(error) from None
@@ -87,12 +87,12 @@ def client_of(
     given: Iterable[tuple[str, str]],
     timeout_s: float,
 ) -> RegistryClient:
-    """Of the registry that the options name, or the profile."""
+    """A client for the registry that the options or the profile select."""
     from moldau.client.config import from_java
     from moldau.core.base.properties import decode_properties, parse_properties
     from moldau.registry.client import RegistryClient
 
-    # A login of the current profile is not for an address that was typed.
+    # Never send the current profile's credentials to a URL that was given explicitly.
     chosen = Profile() if url and profile is None else active(Path.cwd(), profile)
     file = command_config or chosen.command_config
     try:
@@ -117,16 +117,16 @@ def client_of(
 
 
 def refusal(error: Any) -> CliError:
-    """What a registry answered, with the exit code and the next step."""
+    """The message, hint and exit code for a registry's error response."""
     if error.status == _NOT_FOUND:
-        return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` shows what is there")
+        return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` lists the subjects")
     if error.status in _DENIED:
-        hint = "give the login of a user of the cluster: --command-config FILE, a profile, or -X"
+        hint = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
         return CliError(str(error), code=Exit.DENIED, hint=hint)
     if error.status == _INCOMPATIBLE:
         from moldau.registry.explaining import readable
 
-        hint = "`moldau schema check` and `moldau schema diff` show what does not fit"
+        hint = "`moldau schema check` and `moldau schema diff` show the incompatible changes"
         text = f"the schema is incompatible: {'; '.join(readable([str(error)]))}"
         return CliError(text, code=Exit.CHECK_FAILED, hint=hint)
     return CliError(str(error))
@@ -141,13 +141,13 @@ def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
             type=KEY_VALUE,
             multiple=True,
             metavar="NAME=SUBJECT:VERSION",
-            help="A schema that this one uses by that name; may be repeated.",
+            help="A schema that this one references by NAME; may be repeated.",
         ),
         click.option(
             "--type",
             "kind",
             type=click.Choice(tuple(KINDS.values()), case_sensitive=False),
-            help="The kind of schema.  [default: by the file's name: .avsc, .json, .proto]",
+            help="The schema type.  [default: by file extension: .avsc, .json, .proto]",
         ),
         click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True)),
     ):
@@ -156,15 +156,15 @@ def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def kind_of(file: str, kind: str | None = None) -> str:
-    """AVRO, JSON or PROTOBUF: as it was given, or by the file's name. Raises CliError."""
+    """The schema type (AVRO, JSON or PROTOBUF): `kind`, or by file extension. Raises CliError."""
     found = kind or KINDS.get(Path(file).suffix.lower())
     if found is None:
-        raise CliError(f"{file}: what kind of schema is it?", hint="--type AVRO, JSON or PROTOBUF", code=Exit.USAGE)
+        raise CliError(f"{file}: unknown schema type", hint="--type AVRO, JSON or PROTOBUF", code=Exit.USAGE)
     return found.upper()
 
 
 def _schema_in(file: str, kind: str | None, references: tuple[tuple[str, str], ...]) -> dict[str, Any]:
-    """What the client's calls take."""
+    """The schema in a file, as keyword arguments for the registry client."""
     content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
     found = kind_of(file, kind)
     text = decode_text(content, file)
@@ -182,13 +182,13 @@ def _reference(name: str, place: str) -> Reference:
 
 @schema.command("list")
 @click.argument("prefix", required=False)
-@click.option("--deleted", is_flag=True, help="Show also what was deleted and can still be read.")
+@click.option("--deleted", is_flag=True, help="Include soft-deleted subjects.")
 @registry_options
 @output_option
 def list_schemas(client: RegistryClient, output: str, prefix: str | None, deleted: bool) -> None:
-    """List the subjects that begin with PREFIX, and the latest version of each.
+    """List subjects and their latest versions.
 
-    Names in other contexts begin with `:.CONTEXT:`.
+    PREFIX filters by name. Subjects in other contexts begin with `:.CONTEXT:`.
     """
     prefix = prefix or ""
     others = [] if prefix.startswith(":") else [name for name in client.contexts() if name != "."]
@@ -212,14 +212,16 @@ def _kind(answer: dict[str, Any]) -> str:
 @schema.command()
 @click.argument("subject", required=False)
 @click.argument("version", default="latest")
-@click.option("--id", "schema_id", type=click.IntRange(0), help="The schema that records carry this id of.")
-@click.option("--deleted", is_flag=True, help="Also one that was deleted.")
+@click.option("--id", "schema_id", type=click.IntRange(0), help="Look up a schema by its id.")
+@click.option("--deleted", is_flag=True, help="Include soft-deleted versions.")
 @registry_options
 @output_option
 def get(
     client: RegistryClient, output: str, subject: str | None, version: str, schema_id: int | None, deleted: bool
 ) -> None:
-    """Show the schema of a SUBJECT, or of an --id. The table form is the schema's text alone.
+    """Show a schema by SUBJECT and VERSION, or by --id.
+
+    The table format prints only the schema text.
 
     \b
     Examples:
@@ -237,7 +239,7 @@ def get(
 
 
 def _pretty(found: Registered) -> list[str]:
-    """The text as people read it: JSON with line breaks."""
+    """The schema's lines, with JSON indented."""
     if found.kind != "PROTOBUF":
         try:
             return json.dumps(json.loads(found.text), indent=2, ensure_ascii=False).splitlines()
@@ -249,11 +251,13 @@ def _pretty(found: Registered) -> list[str]:
 @schema.command()
 @click.argument("subject")
 @schema_options
-@click.option("--normalize", is_flag=True, help="Take schemas that differ in their form only for the same.")
+@click.option("--normalize", is_flag=True, help="Treat schemas that differ only in formatting as equal.")
 @registry_options
 @output_option
 def register(client: RegistryClient, output: str, subject: str, normalize: bool, **given: Any) -> None:
-    """Make the schema in FILE the next version of SUBJECT, unless it is there already.
+    """Register the schema in FILE under SUBJECT.
+
+    If it is already registered, no new version is created.
 
     \b
     Example:
@@ -273,7 +277,10 @@ def register(client: RegistryClient, output: str, subject: str, normalize: bool,
 @registry_options
 @output_option
 def check(client: RegistryClient, output: str, subject: str, version: str | None, **given: Any) -> int:
-    """Say whether `register` would take the schema in FILE. Exits with 6 where it would not."""
+    """Check whether the schema in FILE is compatible with SUBJECT.
+
+    Exits with 6 if `register` would reject it.
+    """
     from moldau.registry.explaining import readable
 
     reasons = readable(client.check(subject, version=version, **_schema_in(**given)))
@@ -289,9 +296,9 @@ def check(client: RegistryClient, output: str, subject: str, version: str | None
 @click.option("--file", type=click.Path(exists=True, dir_okay=False), help="Compare with this file, not with NEW.")
 @registry_options
 def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: str | None) -> int:
-    """Show what changed from version OLD of SUBJECT to NEW: by default, from the one before the latest.
+    """Show the differences between two versions of SUBJECT.
 
-    Exits with 1 where there are differences, as `diff` does.
+    By default it compares the last two versions. Exits with 1 if they differ, like `diff`.
 
     \b
     Examples:
@@ -319,7 +326,7 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
 
 
 def _before(client: RegistryClient, subject: str, version: int) -> int:
-    """The number of the version before one; its own where it is the first."""
+    """The previous version number, or `version` itself if it is the first."""
     return max((number for number in client.versions(subject) if number < version), default=version)
 
 
@@ -331,28 +338,28 @@ def _coloured(lines: list[str]) -> Iterator[str]:
 @schema.command()
 @click.argument("subject")
 @click.argument("version", required=False)
-@click.option("--permanent", is_flag=True, help="Delete for ever what was deleted before: its data cannot be read.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--permanent", is_flag=True, help="Hard-delete a soft-deleted schema; its records become unreadable.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @registry_options
 def delete(client: RegistryClient, subject: str, version: str | None, permanent: bool, yes: bool) -> None:
-    """Delete a VERSION of SUBJECT, or all of it.
+    """Delete one VERSION of SUBJECT, or all versions.
 
-    Records that were written with its schemas can still be read, unless it is --permanent.
+    Without --permanent this is a soft delete: records written with these schemas can still be decoded.
     """
     what = f"{subject} version {version}" if version else f"all versions of {subject}"
-    confirm(f"Delete {what}{' for ever' if permanent else ''}?", yes=yes)
+    confirm(f"Delete {what}{' permanently' if permanent else ''}?", yes=yes)
     numbers = client.delete(subject, version, permanent=permanent)
     message(f"deleted: {subject} version {', '.join(map(str, numbers))}")
 
 
 @schema.command()
 @click.argument("subject", required=False)
-@click.option("--set", "level", type=click.Choice(LEVELS, case_sensitive=False), help="The level from now on.")
-@click.option("--unset", is_flag=True, help="Let the level of all subjects hold for this one.")
+@click.option("--set", "level", type=click.Choice(LEVELS, case_sensitive=False), help="Set the level.")
+@click.option("--unset", is_flag=True, help="Make the subject use the global level.")
 @registry_options
 @output_option
 def compat(client: RegistryClient, output: str, subject: str | None, level: str | None, unset: bool) -> None:
-    """Show or set the compatibility level of SUBJECT, or of all.
+    """Show or set the compatibility level, globally or of SUBJECT.
 
     \b
     Example:
@@ -367,13 +374,16 @@ def compat(client: RegistryClient, output: str, subject: str | None, level: str 
 
 @schema.command()
 @click.argument("subject", required=False)
-@click.option("--set", "mode", type=click.Choice(MODES, case_sensitive=False), help="The mode from now on.")
-@click.option("--unset", is_flag=True, help="Let the mode of all subjects hold for this one.")
-@click.option("--force", is_flag=True, help="IMPORT also where there are schemas.")
+@click.option("--set", "mode", type=click.Choice(MODES, case_sensitive=False), help="Set the mode.")
+@click.option("--unset", is_flag=True, help="Make the subject use the global mode.")
+@click.option("--force", is_flag=True, help="Allow IMPORT even if schemas exist.")
 @registry_options
 @output_option
 def mode(client: RegistryClient, output: str, subject: str | None, mode: str | None, unset: bool, force: bool) -> None:
-    """Show or set what may be done with SUBJECT, or with all: IMPORT takes schemas with the ids they have elsewhere."""
+    """Show or set the mode, globally or of SUBJECT.
+
+    In IMPORT mode, schemas keep the ids that they have in another registry.
+    """
     _one_of(mode, unset=unset)
     if mode or unset:
         client.set_mode(mode, subject, force=force)
@@ -383,4 +393,4 @@ def mode(client: RegistryClient, output: str, subject: str | None, mode: str | N
 
 def _one_of(value: str | None, *, unset: bool) -> None:
     if value and unset:
-        raise CliError("--set and --unset exclude each other", code=Exit.USAGE)
+        raise CliError("give --set or --unset, not both", code=Exit.USAGE)

@@ -1,4 +1,4 @@
-"""`moldau serve`: gather the settings, then run the broker. What a setting means is the broker's business."""
+"""`moldau serve`: collect the settings from all sources, then run the broker."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from moldau.cli.output import message
 from moldau.core.server.logs import json_line
 from moldau.core.server.settings import Given, Settings, load
 
-# What --dev puts below every other source: nobody waits three seconds for the second member of a group.
+# The defaults of --dev, which every other source overrides.
 DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @data_dir_option
 @click.option(
     "--listener",
     "listeners",
     multiple=True,
     metavar="HOST:PORT",
-    help="Listen there; may be repeated as NAME://HOST:PORT.  [default: 127.0.0.1:9092]",
+    help="The listen address; may be repeated as NAME://HOST:PORT.  [default: 127.0.0.1:9092]",
 )
 @click.option(
     "-c",
@@ -35,7 +35,7 @@ DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
     "files",
     multiple=True,
     metavar="FILE",
-    help="A server.properties or a .toml file; a later one wins.",
+    help="A server.properties or .toml file; may be repeated, and the last one wins.",
 )
 @click.option(
     "-X",
@@ -43,24 +43,26 @@ DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
     type=KEY_VALUE,
     multiple=True,
     metavar="KEY=VALUE",
-    help="A setting, by Kafka's name.",
+    help="Set a broker config, by its Kafka name.",
 )
 @click.option(
     "--brokers",
     type=click.IntRange(1),
     metavar="N",
-    help="Run N brokers of one cluster side by side, for a machine with several cores.",
+    help="Run a cluster of N brokers on this machine, to use several cores.",
 )
-@click.option("--dev", is_flag=True, help="Settings for a development machine: groups start without a delay.")
+@click.option("--dev", is_flag=True, help="Development mode: consumer groups start without the initial delay.")
 @click.option(
-    "--container", is_flag=True, help="As process of a container: the rules of Apache Kafka's image, every address."
+    "--container", is_flag=True, help="Behave like Apache Kafka's container image, and listen on all addresses."
 )
-@click.option("--list-settings", is_flag=True, help="Show every setting, its default and what it does; run nothing.")
+@click.option("--list-settings", is_flag=True, help="Print every setting with its default and description, then exit.")
 def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
-    """Run a broker until SIGTERM or Ctrl-C. A line with the word `ready` on standard error says that it serves.
+    """Run a broker until SIGTERM or Ctrl-C.
 
-    Settings are Kafka's, from (a former one wins) -X and the other flags, variables MOLDAU_... and KAFKA_... as in
-    Kafka's own container image, the files of -c.
+    It prints a line with the word `ready` to standard error when it accepts connections.
+
+    Settings have Kafka's names. In order of precedence they come from: -X and the other options, MOLDAU_... variables,
+    KAFKA_... variables (as in Kafka's container image), and the files of -c.
 
     \b
     Examples:
@@ -71,7 +73,7 @@ def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
     if list_settings:
         _show_settings()
         return Exit.OK
-    gc.disable()  # what is imported now stays: to search it for garbage costs a tenth of the start
+    gc.disable()  # the imports create no garbage, and collecting would cost a tenth of the startup time
     from moldau.core.server import run
 
     gc.enable()
@@ -92,14 +94,14 @@ def gather(
     container: bool = False,
     offline: bool = False,
 ) -> Settings:
-    """All sources as one mapping. Raises ConfigError."""
+    """Merge all sources of settings. Raises ConfigError."""
     from moldau.core.server.configs import configs_from, options, remarks
 
     flags = {key: Given(text, f"-X {key}") for key, text in overrides}
     if listeners:
         flags["listeners"] = Given(",".join(_endpoint(text) for text in listeners), "--listener")
     if data_dir is not None:
-        # Weaker than -X: it may come from MOLDAU_DATA_DIR.
+        # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
         flags.setdefault("log.dirs", Given(data_dir, "--data-dir"))
     mode = dict(DEVELOPMENT) if dev else {}
     if container:
@@ -128,6 +130,6 @@ def _endpoint(text: str) -> str:
     name, separator, address = text.rpartition("://")
     if not address.rpartition(":")[2].isdecimal():
         raise CliError(f"--listener {text}: expected HOST:PORT or NAME://HOST:PORT", code=Exit.USAGE)
-    if ":" not in address:  # a port alone: as safe as the default
+    if ":" not in address:  # a port alone listens on loopback, like the default
         address = f"127.0.0.1:{address}"
     return f"{name if separator else 'PLAINTEXT'}://{address}"

@@ -1,4 +1,4 @@
-"""What a line of a log says about itself: when it was written, and (by `connect.files.severity`) how bad it is. Pure.
+"""Extracts the minute of a log line's timestamp.
 
 Times are looked for where formats put them: ISO-8601 and its relatives (Python, dpkg, apt, PostgreSQL,
 journald's short-iso, JSON lines; nginx and Go with slashes), syslog ("Nov 24 14:49:01", no year), access logs
@@ -14,34 +14,11 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone
 from functools import lru_cache
 
-from moldau.connect.files.severity import (
-    CRITICAL,
-    DEBUG,
-    ERROR,
-    INFO,
-    PLAIN,
-    SEVERITIES,
-    WARNING,
-    severity_of,
-)
 from moldau.connect.files.times import ISO, Times
-
-__all__ = [
-    "CRITICAL",
-    "DEBUG",
-    "ERROR",
-    "INFO",
-    "MINUTE_MS",
-    "PLAIN",
-    "SEVERITIES",
-    "WARNING",
-    "minute_of",
-    "severity_of",
-]
 
 MINUTE_MS = 60_000
 
-# How far into a line a time may be.
+# Only this many bytes of a line are searched for a timestamp.
 _TIME_WITHIN = 160
 
 _MONTHS = {name: number for number, name in enumerate(b"Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(), 1)}
@@ -57,13 +34,13 @@ _EPOCH = re.compile(rb"(?:type=\w+ msg=audit\()?(1\d{9})[.:]\d{3}")
 
 
 def minute_of(line: bytes, arrival_ms: int) -> int:
-    """The minute the line names, else that of its arrival; minutes since 1970."""
+    """The minute of the line's timestamp, or of `arrival_ms` if it has none, in minutes since 1970."""
     head = line[:_TIME_WITHIN]
     for read in _readers(head):
         try:
             own = read(head, arrival_ms)
         except (ValueError, OverflowError, KeyError):
-            continue  # the right shape, but no time: 2026-13-45
+            continue  # matches the pattern, but is invalid: 2026-13-45
         if own is not None:
             return own
     return arrival_ms // MINUTE_MS
@@ -86,7 +63,7 @@ def _iso_minute(text: bytes, rest: bytes) -> int | None:
 
 
 def _syslog(head: bytes, arrival_ms: int) -> int | None:
-    """The year is the one that puts the time nearest before the arrival, with a day of grace for clocks that differ."""
+    """Syslog has no year: assume the latest one that is not in the future, allowing one day of clock skew."""
     found = _SYSLOG.match(head)
     if found is None:
         return None
@@ -135,7 +112,7 @@ def _zone(text: bytes) -> timezone:
 
 
 def _readers(head: bytes) -> tuple[Callable[[bytes, int], int | None], ...]:
-    """Those that may find something, by what is cheap to see. An access log's own time goes before its address."""
+    """The parsers that may match, by cheap tests. An access log's timestamp takes precedence over one in its URL."""
     if b":" not in head:
         return ()
     if b"[" in head:

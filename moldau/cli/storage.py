@@ -1,7 +1,4 @@
-"""`moldau storage`: whose a data directory is, and making a new one somebody's. No broker is asked.
-
-The work is `moldau.core.offline.directories`'s; which directories there are is read like `serve` reads it.
-"""
+"""`moldau storage`: inspect and format data directories, without a broker."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from moldau.cli.user import password_from
 def settings_options(command: Any) -> Any:
     """--data-dir, -c and -X, as `serve` has them."""
     command = click.option(
-        "-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A setting, by Kafka's name."
+        "-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a broker config."
     )(command)
     command = click.option(
         "-c", "--config", "files", multiple=True, metavar="FILE", help="A server.properties or a .toml file."
@@ -27,16 +24,19 @@ def settings_options(command: Any) -> Any:
     return data_dir_option(command)
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def storage() -> None:
-    """Show and format data directories, ours or Apache Kafka's. No broker is needed for it."""
+    """Show and format data directories, also Apache Kafka's, without a running broker."""
 
 
 @storage.command()
 @settings_options
 @output_option
 def info(output: str, **given: Any) -> int:
-    """Show whose the data directories are. Exits 3 when one is not formatted."""
+    """Show the cluster and node id of each data directory.
+
+    Exits with 3 if one is not formatted.
+    """
     from moldau.core.offline.directories import COLUMNS, FORMATTED, describe, directories_of
 
     rows = [describe(path) for path in directories_of(settings_of(**given))]
@@ -45,23 +45,23 @@ def info(output: str, **given: Any) -> int:
 
 
 @storage.command("format")
-@click.option("-t", "--cluster-id", metavar="ID", default="", help="The cluster they are to belong to; else a new one.")
-@click.option("--ignore-formatted", is_flag=True, help="Directories that are formatted already are fine.")
-@click.option("--user", metavar="NAME", help="The first user, who logs in by SCRAM.")
+@click.option("-t", "--cluster-id", metavar="ID", default="", help="The cluster id.  [default: a new one]")
+@click.option("--ignore-formatted", is_flag=True, help="Skip directories that are already formatted.")
+@click.option("--user", metavar="NAME", help="Create an initial SCRAM user.")
 @click.option(
     "--password-file",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
     metavar="FILE",
-    help="A file whose first line is that user's password; - for standard input. Without it you are asked.",
+    help="Read that user's password from the first line of FILE; - for standard input.  [default: prompt]",
 )
-@click.option("--standalone", is_flag=True, help="This node begins a quorum of controllers alone; others join later.")
+@click.option("--standalone", is_flag=True, help="Start a controller quorum with this node as its only voter.")
 @click.option(
     "--initial-controllers",
     metavar="LIST",
     default="",
-    help="The controllers that begin together, the same for all: ID@HOST:PORT:DIRECTORY_ID, separated by commas.",
+    help="The initial voters, the same on each of them: ID@HOST:PORT:DIRECTORY_ID, separated by commas.",
 )
-@click.option("--no-initial-controllers", is_flag=True, help="This node joins controllers that are there.")
+@click.option("--no-initial-controllers", is_flag=True, help="This node joins an existing controller quorum.")
 @click.option(
     "--feature",
     "levels",
@@ -84,9 +84,10 @@ def format_directories(
     no_initial_controllers: bool,
     **given: Any,
 ) -> None:
-    """Make new data directories this node's.
+    """Format new data directories for this node.
 
-    `serve` does it by itself; this is for who wants to name the cluster, its first user or its first controllers.
+    `serve` does this automatically. Use this command to choose the cluster id, an initial user or the initial
+    controllers.
     """
     from moldau.core.offline.directories import COLUMNS, FORMATTED, Quorum, describe, directories_of, format_new
 
@@ -94,7 +95,7 @@ def format_directories(
     paths = directories_of(settings)
     taken = [path for path in paths if describe(path)["state"] == FORMATTED]
     if taken and (user or not ignore_formatted):
-        hint = "moldau user create makes further users" if user else "--ignore-formatted leaves it as it is"
+        hint = "`moldau user create` adds more users" if user else "--ignore-formatted skips it"
         raise CliError(f"{taken[0]} is formatted already", hint=hint)
     users = {user: password_from(user, password_file=password_file, generate=False)} if user else {}
     for name, level in levels:
@@ -107,7 +108,7 @@ def format_directories(
 
 @storage.command("random-uuid")
 def print_random_id() -> None:
-    """Print an id that a new cluster may have."""
+    """Print a random UUID for use as a cluster id."""
     from moldau.core.offline.directories import random_id
 
     click.echo(random_id())
@@ -116,7 +117,7 @@ def print_random_id() -> None:
 def settings_of(
     *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
 ) -> dict[str, str]:
-    """What `settings_options` come to, as `serve` would have it."""
+    """The broker settings that `settings_options` select, merged as `serve` does."""
     from moldau.cli.serve import gather
 
     settings = gather(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)

@@ -1,4 +1,4 @@
-"""`moldau streams`: stream programs run, described and reset. The engine is `moldau.streams`'."""
+"""`moldau streams`: run, describe and reset stream programs."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ if TYPE_CHECKING:
     from moldau.streams import App
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def streams() -> None:
-    """Run stream programs: PROGRAM is MODULE:NAME, the module and the name of its App."""
+    """Run, describe and reset stream programs. PROGRAM is MODULE:NAME, where NAME is the module's App."""
 
 
 @streams.command()
 @click.argument("program")
 @click.option(
-    "--http", metavar="HOST:PORT", help="Where queries are answered.  [default: 127.0.0.1:8084, or a free port]"
+    "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
 )
-@click.option("--once", is_flag=True, help="Work through what is there, and end.")
+@click.option("--once", is_flag=True, help="Process the available records, then exit.")
 @client_overrides
 @connection_options
 def run(program: str, connection: Connection, http: str | None, once: bool) -> int:
     """Run a program until Ctrl-C or SIGTERM.
 
-    Start it several times, here or elsewhere, and the processes share the partitions.
+    Several instances, on any machines, share the partitions.
 
     \b
     Example:
@@ -46,7 +46,7 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
     from moldau.streams.running import run as run_app
 
     connection = connected(app, connection)
-    message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C ends it")
+    message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
     run_app(app, connection, http, once=once)
     return Exit.OK
 
@@ -54,18 +54,21 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
 @streams.command()
 @click.argument("program")
 def describe(program: str) -> int:
-    """Show what a program reads, does and writes."""
+    """Show a program's topology."""
     click.echo(load(program).plan().describe())
     return Exit.OK
 
 
 @streams.command()
 @click.argument("program")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 def reset(program: str, connection: Connection, yes: bool) -> int:
-    """Delete a program's state and positions, so that it reads its topics from their beginning."""
+    """Delete a program's state and committed offsets.
+
+    Its next run reads the input topics from the beginning.
+    """
     app = load(program)
     from moldau.client.admin import Cluster
     from moldau.core.base.files import OsFiles
@@ -73,7 +76,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     from moldau.streams.options import taken_out
 
     options, connection = taken_out(connected(app, connection))
-    confirm(f"Delete the state and positions of {app.name}?", yes=yes)
+    confirm(f"Delete the state and committed offsets of {app.name}?", yes=yes)
     for name in topics.reset(Cluster(connection), app.plan()):
         message(f"deleted {name}")
     if state_dir.remove(directory := options.directory(app.name), OsFiles()):
@@ -82,7 +85,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
 
 
 def connected(app: App, chosen: Connection) -> Connection:
-    """The cluster of the command line; what that does not say, the program may have said."""
+    """Merge the program's connection settings with the command line's, which take precedence."""
     from moldau.client.config import from_java
 
     servers = chosen.bootstrap

@@ -1,4 +1,4 @@
-"""`moldau topic`: topics from birth to death. The asking is `moldau.client.admin`'s, changes are `topic_changes`'s."""
+"""`moldau topic`: list, create, describe, alter, trim and delete topics."""
 
 from __future__ import annotations
 
@@ -8,23 +8,27 @@ from typing import Any
 
 import click
 
+from moldau.cli.bounds import bounds_of, warn_of_early_time
+from moldau.cli.errors import CliError, Exit, kafka_error
 from moldau.cli.options import KEY_VALUE, client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
-from moldau.cli.topic_changes import PARTITIONS, add_partitions, alter, offsets, trim
-from moldau.client.admin import Cluster, Config, Topic
+from moldau.client.admin import Cluster, Config, Key, Topic
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
+from moldau.client.reset import parse_topics, partitions_of
+from moldau.client.start import From, Start, parse_start
 
+PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
 _TOPIC_ALREADY_EXISTS = 36
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def topic() -> None:
-    """List, create, describe, change and delete topics."""
+    """List, create, describe, alter and delete topics."""
 
 
 @topic.command("list")
-@click.option("--internal", is_flag=True, help="Show Kafka's own topics as well.")
+@click.option("--internal", is_flag=True, help="Include internal topics.")
 @client_overrides
 @connection_options
 @output_option
@@ -36,15 +40,18 @@ def list_topics(connection: Connection, output: str, internal: bool) -> None:
 
 @topic.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
-@click.option("-p", "--partitions", type=PARTITIONS, help="How many partitions; else the broker's default.")
+@click.option("-p", "--partitions", type=PARTITIONS, help="The number of partitions.  [default: the broker's]")
 @click.option(
-    "-r", "--replication-factor", type=click.IntRange(1, 10_000), help="How many replicas; else the broker's default."
+    "-r",
+    "--replication-factor",
+    type=click.IntRange(1, 10_000),
+    help="The number of replicas.  [default: the broker's]",
 )
 @click.option(
-    "-X", "configs", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A config of the topic; may be repeated."
+    "-X", "configs", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A topic config; may be repeated."
 )
-@click.option("--if-not-exists", is_flag=True, help="An existing topic is fine (and left as it is).")
-@click.option("--dry-run", is_flag=True, help="Let the broker check everything and create nothing.")
+@click.option("--if-not-exists", is_flag=True, help="Skip topics that already exist.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and create nothing.")
 @connection_options
 @output_option
 def create(
@@ -74,7 +81,7 @@ def create(
 
 @topic.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
-@click.option("--all-configs", is_flag=True, help="Show defaults too, not only what was set.")
+@click.option("--all-configs", is_flag=True, help="Include default values.")
 @client_overrides
 @connection_options
 @output_option
@@ -96,9 +103,9 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
 
 @topic.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-@click.option("--if-exists", is_flag=True, help="A missing topic is fine.")
-@click.option("--dry-run", is_flag=True, help="Say what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--if-exists", is_flag=True, help="Skip topics that do not exist.")
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
 @client_overrides
 @connection_options
 @output_option
@@ -122,13 +129,154 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
     emit_rows(output, ("name", "partitions", "replication_factor"), rows)
 
 
-for _command in (alter, add_partitions, trim, offsets):
-    topic.add_command(_command)
+@topic.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("-X", "--set", "setting", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config.")
+@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Reset a config to its default.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
+@connection_options
+@output_option
+def alter(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
+    """Change the configs of topics."""
+    setting, removing, dry_run = dict(given["setting"]), given["removing"], given["dry_run"]
+    if not setting and not removing:
+        raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
+    cluster = Cluster(connection)
+    for name in names:
+        cluster.alter_topic(name, setting, removing, validate_only=dry_run)
+    if dry_run:
+        message(f"the broker would change {', '.join(names)}")
+        return
+    rows = [
+        {"topic": name, "name": key, "value": value}
+        for name in names
+        for key, value in sorted(_own_configs(cluster, name, setting, removing).items())
+    ]
+    emit_rows(output, ("topic", "name", "value"), rows)
+
+
+def _own_configs(
+    cluster: Cluster, name: str, setting: dict[str, str], removing: tuple[str, ...]
+) -> dict[str, str | None]:
+    """A topic's config overrides after a change, which the responding broker may not have seen yet."""
+    known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
+    return {key: value for key, value in {**known, **setting}.items() if key not in removing}
+
+
+@topic.command("add-partitions")
+@click.argument("name")
+@click.option("-p", "--partitions", type=PARTITIONS, required=True, help="The new total number of partitions.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and add nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def add_partitions(connection: Connection, output: str, name: str, **given: Any) -> None:
+    """Add partitions to a topic. This changes which partition a key maps to."""
+    cluster = Cluster(connection)
+    (before,) = cluster.topics([name])
+    total = given["partitions"]
+    if given["dry_run"]:
+        cluster.add_partitions(name, total, validate_only=True)
+        message(f"the broker would give {name} {total} partitions instead of {len(before.partitions)}")
+        return
+    confirm(f"Give {name} {total} partitions? It cannot be undone, and keys change their partition.", yes=given["yes"])
+    cluster.add_partitions(name, total, validate_only=False)
+    emit_rows(output, ("name", "partitions"), [{"name": name, "partitions": total}])
+
+
+@topic.command()
+@click.argument("names", metavar="NAME[:P,...]...", nargs=-1, required=True)
+@click.option(
+    "--before",
+    required=True,
+    metavar="WHERE",
+    help="Delete records before: end (all), -N (keep the last N), an offset, or @TIME (epoch ms or ISO-8601).",
+)
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def trim(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
+    """Delete the oldest records of topics."""
+    cluster = Cluster(connection)
+    keys = _partitions(cluster, names)
+    try:
+        where = parse_start(given["before"])
+    except ValueError as error:
+        raise CliError(f"--before: {error}", code=Exit.USAGE) from None
+    warn_of_early_time(given["before"])
+    starts, ends = bounds_of(cluster, keys)
+    new_starts = _offsets(cluster, where, starts, ends)
+    trimmed = {key: new_start for key, new_start in new_starts.items() if new_start > starts[key]}
+    rows: list[dict[str, Any]] = [
+        {
+            "topic": key[0],
+            "partition": key[1],
+            "start": starts[key],
+            "new_start": new_start,
+            "records": new_start - starts[key],
+        }
+        for key, new_start in sorted(trimmed.items())
+    ]
+    if given["dry_run"]:
+        message("nothing was deleted")
+    elif trimmed:
+        total = sum(row["records"] for row in rows)
+        confirm(f"Delete {total} records of {len(trimmed)} partitions?", yes=given["yes"])
+        cluster.delete_records(trimmed)
+    emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
+
+
+@topic.command()
+@click.argument("names", metavar="NAME[:P,...]...", nargs=-1, required=True)
+@click.option("--at", metavar="TIME", help="Also show the first offset at or after this time (epoch ms or ISO-8601).")
+@client_overrides
+@connection_options
+@output_option
+def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str | None) -> None:
+    """Show the start and end offset of each partition."""
+    cluster = Cluster(connection)
+    keys = _partitions(cluster, names)
+    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    columns = ["topic", "partition", "start", "end"]
+    rows: list[dict[str, Any]] = [
+        {"topic": key[0], "partition": key[1], "start": starts.get(key), "end": ends.get(key)} for key in keys
+    ]
+    if at is not None:
+        try:
+            where = parse_start(f"@{at}")
+        except ValueError as error:
+            raise CliError(f"--at: {error}", code=Exit.USAGE) from None
+        warn_of_early_time(f"@{at}")
+        found = _offsets(cluster, where, starts, ends)
+        columns.append("at")
+        rows = [{**row, "at": found.get((row["topic"], row["partition"]))} for row in rows]
+    emit_rows(output, columns, rows)
+
+
+def _partitions(cluster: Cluster, names: tuple[str, ...]) -> list[Key]:
+    try:
+        wanted = parse_topics(names)
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    topics = cluster.topics(sorted(wanted))
+    try:
+        return partitions_of(topics, wanted)
+    except ValueError as error:
+        raise NotFound(str(error)) from None
+
+
+def _offsets(cluster: Cluster, where: Start, starts: dict[Key, int], ends: dict[Key, int]) -> dict[Key, int]:
+    """Resolve `where` to an offset in each partition: the end offset if no record is that recent."""
+    if where.kind is not From.TIME:
+        return {key: where.offset(start, ends[key]) for key, start in starts.items()}
+    found = cluster.offsets_at(dict.fromkeys(starts, where.number))
+    return {key: at if at >= 0 else ends[key] for key, at in found.items()}
 
 
 def _already_there(error: Exception) -> bool:
-    from moldau.cli.errors import kafka_error
-
     known = kafka_error(error)
     return known is not None and known[0] == _TOPIC_ALREADY_EXISTS
 

@@ -1,4 +1,4 @@
-"""`moldau txn`: transactions, and those that hang. The asking is `moldau.client.transactions`'."""
+"""`moldau txn`: list, describe and abort transactions, including hanging ones."""
 
 from __future__ import annotations
 
@@ -15,21 +15,23 @@ from moldau.client.reset import duration_s
 from moldau.client.transactions import end_hanging, fence, hanging, transaction, transactions
 
 ANY_DURATION = -1
-# Kafka's longest timeout unless it is set higher: what is older hangs, or is about to be ended.
+# Kafka's default transaction.max.timeout.ms: an older transaction hangs, or is about to be aborted.
 HANGING_AFTER = "PT15M"
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def txn() -> None:
     """List, describe and abort transactions."""
 
 
 @txn.command("list")
-@click.option("--state", "states", multiple=True, metavar="STATE", help="Ongoing, CompleteCommit...; may be repeated.")
-@click.option("--longer-than", metavar="DURATION", help="Only transactions that run for longer (PT10M).")
-@click.option("--hanging", "hangs", is_flag=True, help="Transactions that are open in a partition and nobody will end.")
 @click.option(
-    "--older-than", default=HANGING_AFTER, show_default=True, metavar="DURATION", help="How long --hanging waits."
+    "--state", "states", multiple=True, metavar="STATE", help="Only this state, such as Ongoing; may be repeated."
+)
+@click.option("--longer-than", metavar="DURATION", help="Only transactions open for longer than this, such as PT10M.")
+@click.option("--hanging", "hangs", is_flag=True, help="List open transactions that no coordinator will complete.")
+@click.option(
+    "--older-than", default=HANGING_AFTER, show_default=True, metavar="DURATION", help="The idle time for --hanging."
 )
 @client_overrides
 @connection_options
@@ -37,7 +39,7 @@ def txn() -> None:
 def list_transactions(
     connection: Connection, output: str, states: tuple[str, ...], longer_than: str | None, hangs: bool, older_than: str
 ) -> None:
-    """List transactional ids, or what hangs."""
+    """List transactional ids, or hanging transactions."""
     if hangs:
         _list_hanging(connection, output, _ms(older_than))
         return
@@ -93,12 +95,16 @@ def describe(connection: Connection, output: str, transactional_id: str) -> None
 
 @txn.command()
 @click.argument("transactional_id", required=False)
-@click.option("--at", "place", metavar="TOPIC:PARTITION:OFFSET", help="One that `txn list --hanging` names.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option(
+    "--at", "place", metavar="TOPIC:PARTITION:OFFSET", help="A hanging transaction from `txn list --hanging`."
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 def abort(connection: Connection, transactional_id: str | None, place: str | None, yes: bool) -> None:
-    """Abort the transaction of a transactional id, whose producer is fenced, or a hanging one.
+    """Abort a transaction.
+
+    With a transactional id, this also fences its producer. --at aborts a hanging transaction.
 
     \b
     Examples:
@@ -108,14 +114,14 @@ def abort(connection: Connection, transactional_id: str | None, place: str | Non
     if (transactional_id is None) == (place is None):
         raise CliError("name a transactional id, or --at TOPIC:PARTITION:OFFSET", code=Exit.USAGE)
     if transactional_id is not None:
-        confirm(f"Fence the producer of {transactional_id}, and abort what it has open?", yes=yes)
+        confirm(f"Fence the producer of {transactional_id} and abort its open transaction?", yes=yes)
         fence(connection, transactional_id)
         message(f"{transactional_id}: its producer is fenced")
         return
     topic, index, offset = _place(place or "")
     confirm(f"Abort the transaction that began at {place}?", yes=yes)
     ended = end_hanging(connection, (topic, index), offset)
-    message(f"{place}: aborted, of producer {ended.producer_id}")
+    message(f"{place}: aborted the transaction of producer {ended.producer_id}")
 
 
 def _place(text: str) -> tuple[str, int, int]:

@@ -1,6 +1,6 @@
-"""`moldau user`: SCRAM users and delegation tokens, on any Kafka. The asking is `moldau.client.users`'.
+"""`moldau user`: manage SCRAM users and delegation tokens.
 
-No option takes a password or a token's secret: everybody on a machine may see how its processes were started.
+No option takes a password or a token's secret, because other users of a machine can see command lines.
 """
 
 from __future__ import annotations
@@ -32,23 +32,22 @@ MECHANISMS = {each.sasl_name: each for each in Mechanism}
 GENERATED_BYTES = 24
 MS_PER_S = 1000
 STDIN = "-"
-_HELP = {"help_option_names": ["-h", "--help"]}
 
 
-@click.group(context_settings=_HELP)
+@click.group()
 def user() -> None:
-    """List, create and delete users who log in by SCRAM, and their delegation tokens."""
+    """Manage SCRAM users and delegation tokens."""
 
 
 def password_options(command: C) -> C:
-    """Where a password comes from."""
+    """The options that select the source of a password."""
     file = click.option(
         "--password-file",
         type=click.Path(exists=True, dir_okay=False, allow_dash=True),
         metavar="FILE",
-        help="A file whose first line is the password; - for standard input. Without it you are asked.",
+        help="Read the password from the first line of FILE; - for standard input.  [default: prompt]",
     )
-    made = click.option("--generate", is_flag=True, help="Make a password, and print it this once.")
+    made = click.option("--generate", is_flag=True, help="Generate a password and print it once.")
     return file(made(command))
 
 
@@ -64,7 +63,10 @@ def mechanism_option(text: str) -> Callable[[C], C]:
 @connection_options
 @output_option
 def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> None:
-    """List users. Those of PLAIN and OAUTHBEARER are in no list: the broker's settings and a login server have them."""
+    """List SCRAM users.
+
+    PLAIN and OAUTHBEARER users are not listed: they are defined in the broker's settings or by an identity provider.
+    """
     found = users.users(connection, names)
     rows = [{"user": each.name, "mechanisms": list(each.mechanisms), "iterations": each.mechanisms} for each in found]
     emit_rows(output, ("user", "mechanisms"), rows)
@@ -72,7 +74,7 @@ def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> N
 
 @user.command()
 @click.argument("name")
-@mechanism_option("How the user may log in; may be repeated.  [default: SCRAM-SHA-512]")
+@mechanism_option("The SASL mechanism; may be repeated.  [default: SCRAM-SHA-512]")
 @password_options
 @client_overrides
 @connection_options
@@ -84,7 +86,7 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **sou
       moldau user create alice --generate
     """
     if _found(connection, name) is not None:
-        raise CliError(f"{name} is there already", hint=f"moldau user password {name}")
+        raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
     wanted = [MECHANISMS[each] for each in mechanisms] or [Mechanism.SCRAM_SHA_512]
     users.set_password(connection, name, password_from(name, **source), wanted)
     message(f"{name} created")
@@ -96,19 +98,19 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **sou
 @client_overrides
 @connection_options
 def password(connection: Connection, name: str, **source: Any) -> None:
-    """Give a user another password. Sessions that are open stay open."""
+    """Change a user's password. Open sessions are not closed."""
     there = users.users(connection, [name])[0]
     users.set_password(connection, name, password_from(name, **source), _mechanisms(there))
-    message(f"{name} has another password")
+    message(f"changed the password of {name}")
 
 
 @user.command()
 @click.argument("name")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_overrides
 @connection_options
 def delete(connection: Connection, name: str, yes: bool) -> None:
-    """Delete a user. ACLs and quotas of that name stay, and so do sessions that are open."""
+    """Delete a user. Its ACLs, quotas and open sessions remain."""
     there = users.users(connection, [name])[0]
     confirm(f"Delete {name}?", yes=yes)
     users.delete_user(connection, name, _mechanisms(there))
@@ -118,50 +120,57 @@ def delete(connection: Connection, name: str, yes: bool) -> None:
 # -- tokens
 
 
-@user.group(context_settings=_HELP)
+@user.group()
 def token() -> None:
-    """Delegation tokens: secrets that speak for a user for a while."""
+    """Manage delegation tokens: temporary credentials of a user."""
 
 
 def lifetime_option(name: str, text: str) -> Callable[[C], C]:
-    return click.option(name, "lifetime", metavar="DURATION", help=f"{text} PT12H, P2D.")
+    return click.option(name, "lifetime", metavar="DURATION", help=f"{text}, such as PT12H or P2D.")
 
 
 @token.command("list")
-@click.option("--user", "names", metavar="NAME", multiple=True, help="Those that concern this user; may be repeated.")
+@click.option(
+    "--user", "names", metavar="NAME", multiple=True, help="Only tokens that involve this user; may be repeated."
+)
 @click.option("--secrets", "with_secrets", is_flag=True, help="Show the secrets too.")
 @client_overrides
 @connection_options
 @output_option
 def list_tokens(connection: Connection, output: str, names: tuple[str, ...], with_secrets: bool) -> None:
-    """List the tokens that you may see."""
+    """List the tokens that you are allowed to see."""
     columns = ["token", "owner", "requester", "renewers", "expires", "longest"]
     rows = [_row(each, with_secrets) for each in users.tokens(connection, names)]
     emit_rows(output, [*columns, "secret"] if with_secrets else columns, rows)
 
 
 @token.command("create")
-@click.option("--owner", metavar="NAME", help="Whom it speaks for.  [default: you]")
-@click.option("--renewer", "renewers", metavar="NAME", multiple=True, help="Who else may renew it; may be repeated.")
-@lifetime_option("--lifetime", "How long it may last at most:")
+@click.option("--owner", metavar="NAME", help="The token's owner.  [default: you]")
+@click.option(
+    "--renewer", "renewers", metavar="NAME", multiple=True, help="Another user who may renew it; may be repeated."
+)
+@lifetime_option("--lifetime", "The maximum lifetime")
 @client_overrides
 @connection_options
 @output_option
 def create_token(
     connection: Connection, output: str, owner: str | None, renewers: tuple[str, ...], lifetime: str | None
 ) -> None:
-    """Make a token. Its id is the user name for SCRAM, its secret the password, with tokenauth=true."""
+    """Create a token.
+
+    To log in with it, use SCRAM with its id as the user name, its secret as the password, and tokenauth=true.
+    """
     row = _row(users.create_token(connection, owner, renewers, _ms(lifetime)), with_secret=True)
     emit_object(output, row, lambda: [f"{name:<10} {value or '-'}" for name, value in row.items()])
 
 
 @token.command()
 @click.argument("token_id", metavar="TOKEN")
-@lifetime_option("--for", "How long from now:")
+@lifetime_option("--for", "The time from now until it expires")
 @client_overrides
 @connection_options
 def renew(connection: Connection, token_id: str, lifetime: str | None) -> None:
-    """Have a token last longer."""
+    """Renew a token."""
     message(f"{token_id} expires {_time(users.renew_token(connection, token_id, _ms(lifetime)))}")
 
 
@@ -170,7 +179,7 @@ def renew(connection: Connection, token_id: str, lifetime: str | None) -> None:
 @client_overrides
 @connection_options
 def expire(connection: Connection, token_id: str) -> None:
-    """End a token now."""
+    """Expire a token immediately."""
     users.expire_token(connection, token_id)
     message(f"{token_id} expired")
 
@@ -190,9 +199,9 @@ def _mechanisms(there: User) -> list[Mechanism]:
 
 
 def password_from(name: str, *, password_file: str | None, generate: bool) -> str:
-    """From where the options say; else from the person, or standard input where there is none."""
+    """Generate or read the password as the options say. By default, prompt for it or read it from piped input."""
     if generate and password_file:
-        raise CliError("--generate and --password-file exclude each other", code=Exit.USAGE)
+        raise CliError("give --generate or --password-file, not both", code=Exit.USAGE)
     if generate:
         made = secrets.token_urlsafe(GENERATED_BYTES)
         click.echo(made)
@@ -208,15 +217,15 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
     if not found:
         source = "standard input" if password_file in (None, STDIN) else password_file
         raise CliError(
-            f"the first line of {source} is empty, and no password",
-            hint="--password-file FILE takes it from a file",
+            f"no password: the first line of {source} is empty",
+            hint="--password-file FILE reads it from a file",
             code=Exit.USAGE,
         )
     return found
 
 
 def _first_line(file: BinaryIO) -> str:
-    """Without waiting for more: whoever writes may keep a pipe open."""
+    """Read only one line: the writer may keep the pipe open."""
     lines = TextLines("standard input")
     found: list[bytes] = []
     while not found and (content := file.readline()):

@@ -1,4 +1,4 @@
-"""Objects of the user that a command names as MODULE:NAME: a stream program, a projection, an event store."""
+"""Imports a user's object that a command names as MODULE:NAME: a stream program, projection or event store."""
 
 from __future__ import annotations
 
@@ -8,17 +8,15 @@ import traceback
 from importlib import import_module
 from typing import Any, TypeVar
 
-from moldau.cli.errors import CliError, Exit
+from moldau.cli.errors import TRACEBACK, CliError, Exit
 from moldau.core.base.errors import MoldauError
 from moldau.worker.user_code import blamed
-
-TRACEBACK = "MOLDAU_TRACEBACK"  # as everywhere in the command line
 
 T = TypeVar("T")
 
 
 def find_object(name: str, kind: type[T]) -> T:
-    """The object of that kind. Modules are looked for in the current directory, too. Raises CliError."""
+    """Import the object and check its type. The current directory is searched too. Raises CliError."""
     module, _, path = name.partition(":")
     if not module or not path:
         raise CliError(f"{name!r} is not MODULE:NAME, such as pages:app", code=Exit.USAGE)
@@ -30,7 +28,7 @@ def find_object(name: str, kind: type[T]) -> T:
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
             raise CliError(f"{module} needs {error.name or error}, which is not installed") from None
-        hint = "it is looked for in the current directory and among installed packages"
+        hint = "modules are searched in the current directory and in the installed packages"
         raise CliError(f"there is no module {module}", hint=hint, code=Exit.USAGE) from None
     except MoldauError:
         raise

@@ -17,6 +17,6 @@ KAFKA = "4.3"
 @click.command()
 @output_option
 def version(output: str) -> None:
-    """Say which Moldau this is, and which Kafka's protocol it speaks."""
+    """Show the versions of Moldau, its Kafka protocol and Python."""
     facts = {"version": __version__, "kafka": KAFKA, "python": platform.python_version()}
     emit_object(output, facts, lambda: [f"moldau {__version__} (Kafka protocol {KAFKA}, Python {facts['python']})"])

@@ -1,4 +1,4 @@
-"""Reading without a group: partitions that are assigned by hand, and nothing committed."""
+"""Filters the errors of consumers that assign partitions manually and commit nothing."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ _ABOUT_GROUPS = frozenset({14, 15, 16, 30})
 
 
 def matters_without_group(error: Any) -> bool:
-    """Whether an error of a consumer matters to who reads without a group.
+    """Whether a consumer that joins no group must handle this error.
 
-    librdkafka looks for the coordinator of its group.id all the same, which may not be there or be forbidden.
+    librdkafka still looks up the coordinator of its group.id, which may be unavailable or not authorized.
     """
     return error.code() not in _ABOUT_GROUPS

@@ -1,4 +1,4 @@
-"""What `produce` writes: lines or JSON objects as records, in bulk. It reads no file."""
+"""The producer of `moldau produce`: parses lines or JSON objects and sends them as records."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from moldau.client.trouble_watch import TroubleWatch
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
 _ANY_PARTITION = -1
-# How long a cluster may take to make a topic.
+# How long to wait for automatic topic creation.
 _CREATION_S = 5.0
 _WAIT_S = 0.1
 _RECORD = 'a record is like {"key": "k", "value": "v", "headers": [{"key": "h", "value": "x"}]}'
-# What `consume` writes beside the value.
+# The fields that `consume` writes besides the value.
 _BESIDE_VALUE = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
-_ESCAPED = "--key-separator is taken as it is typed; shells make a tab of -K $'\\t'"
+_ESCAPED = "--key-separator does not interpret escapes; for a tab, use -K $'\\t'"
 _RECODE = "save the input as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
 
-Encode = Callable[[bytes], bytes]  # of JSON; raises ValueError for what does not fit the schema
+Encode = Callable[[bytes], bytes]  # serializes JSON; raises ValueError if it does not match the schema
 
 # key, value, headers
 Record = tuple[bytes | None, bytes | None, Any]
@@ -38,7 +38,7 @@ Record = tuple[bytes | None, bytes | None, Any]
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """How lines become records. `form`: lines, or ndjson as `consume` writes it."""
+    """The options of `produce`. `form` is lines, or ndjson as `consume` writes it."""
 
     key: str | None = None
     key_separator: str | None = None
@@ -53,7 +53,7 @@ class Shape:
 
 
 class NoRecord(ValueError):
-    """A line that is no record: what is wrong with it, and what to do."""
+    """A line that cannot be parsed as a record, with an optional hint."""
 
     def __init__(self, reason: str, hint: str | None = None) -> None:
         super().__init__(reason)
@@ -61,7 +61,7 @@ class NoRecord(ValueError):
 
 
 class Parser:
-    """Lines into records. Their numbers, for errors, count on from call to call."""
+    """Parses lines into records. Line numbers in errors continue across calls."""
 
     def __init__(self, shape: Shape) -> None:
         if shape.key_separator == "":
@@ -78,9 +78,9 @@ class Parser:
         self._parse: Callable[[bytes], Record] = partial(self._encoded, read) if has_schema else read
 
     def records(self, lines: Sequence[bytes], written: int = 0) -> Iterable[Record]:
-        """Records of all the lines; blank lines that cannot be records are passed over.
+        """Parse all lines, skipping blank ones that are not valid records.
 
-        Raises CliError for a line that is no record, which also says how many were written before.
+        Raises CliError for an invalid line; its message includes `written`, the number of records already sent.
         """
         if self.takes_every_line:
             return map(self._parse, lines)
@@ -96,7 +96,7 @@ class Parser:
         return records
 
     def check(self, lines: Sequence[bytes]) -> None:
-        """Raise CliError for a line that is no record."""
+        """Raise CliError for an invalid line."""
         self.records(lines)
 
     def _encoded(self, read: Callable[[bytes], Record], line: bytes) -> Record:
@@ -107,7 +107,7 @@ class Parser:
             key = key if key is None or self._encode_key is None else self._encode_key(key)
             value = value if value is None or self._encode_value is None else self._encode_value(value)
         except ValueError as error:
-            raise NoRecord(f"does not fit the schema: {error}") from None
+            raise NoRecord(f"does not match the schema: {error}") from None
         return key, value, headers
 
     def _from_line(self, line: bytes) -> Record:
@@ -115,7 +115,7 @@ class Parser:
         if self._separator is not None:
             key, found, value = line.partition(self._separator)
             if not found:
-                hint = _ESCAPED if self._separator.startswith(b"\\") else None  # as kcat takes it
+                hint = _ESCAPED if self._separator.startswith(b"\\") else None  # kcat does interpret escapes
                 raise NoRecord(f"has no {self._separator.decode()!r} in it", hint)
         return key, value if value or not self._tombstones else None, self._headers
 
@@ -123,8 +123,8 @@ class Parser:
         try:
             item = msgspec.json.decode(line)
             if "value" not in item and "value_base64" not in item and not item.keys() <= _BESIDE_VALUE:
-                # Something else, as of kcat or a value alone: null would delete its key in a compacted topic.
-                raise NoRecord('has no "value" in it', f"{_RECORD}; lines that are values go without -i ndjson")
+                # Another format, such as kcat's or a bare value. Sending null would delete its key if compacted.
+                raise NoRecord('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
             headers = [_header(header) for header in item.get("headers") or ()]
             key = _content(item, "key", as_json=self._encode_key is not None)
             value = _content(item, "value", as_json=self._encode_value is not None)
@@ -140,12 +140,12 @@ class Parser:
 
 
 class Writer:
-    """Records into one topic. `records` and `bytes` (of values) count what was taken in."""
+    """Produces records to one topic. `records` and `bytes` (of values) count what was queued."""
 
     def __init__(self, connection: Connection, topic: str, shape: Shape) -> None:
         self.records = 0
         self.bytes = 0
-        self.check: Callable[[], None] = _nothing  # called while the cluster makes us wait; what it raises ends that
+        self.check: Callable[[], None] = _nothing  # called while waiting for the cluster; may raise to stop
         self._failed: KafkaError | None = None
         self._warnings = Troubles()
         self._trouble = TroubleWatch(connection)
@@ -169,9 +169,9 @@ class Writer:
         self._check_topic(connection.timeout_s, shape.partition)
 
     def write(self, lines: Sequence[bytes]) -> None:
-        """All of the lines, or none if one is no record.
+        """Produce all lines, or none if one is invalid.
 
-        Raises CliError for a line that is no record, KafkaException for a record the cluster refused.
+        Raises CliError for an invalid line, and KafkaException if the cluster rejected a record.
         """
         records = self._parser.records(lines, self.records)
         produce = self._producer.produce
@@ -189,29 +189,29 @@ class Writer:
         self._raise_failed()
 
     def idle(self) -> None:
-        """Call it a few times a second while there is nothing to write: raises what keeps the last records back."""
+        """Call this a few times a second while there is no input. Raises if queued records cannot be delivered."""
         self._producer.poll(0)
         self._check(waiting=False)
 
     def flush(self) -> None:
-        """Wait until everything is written or refused. Raises KafkaException."""
+        """Wait until every record is acknowledged or rejected. Raises KafkaException."""
         while self._producer.flush(_WAIT_S):
             self._check(waiting=True)
         self._raise_failed()
 
     def leave(self, timeout_s: float) -> None:
-        """After an error: wait for what was taken in, not for ever, and say what is left."""
+        """After an error: wait up to `timeout_s` for queued records, then report the unacknowledged ones."""
         self._producer.flush(timeout_s)
         if left := self.left():
             message(left)
 
     def left(self) -> str:
-        """What the cluster has not acknowledged, in words; empty when there is nothing."""
+        """A warning about unacknowledged records; empty if there are none."""
         left = len(self._producer)
-        return f"warning: {left} records were not acknowledged; each may be there or not" if left else ""
+        return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""
 
     def _check_topic(self, timeout_s: float, partition: int | None) -> None:
-        # To ask for one topic makes it, where the cluster does that; to ask for all of them does not.
+        # A metadata request for one topic may auto-create it; a request for all topics does not.
         was_there = self._topic in self._producer.list_topics(timeout=timeout_s).topics
         deadline = time.monotonic() + min(timeout_s, _CREATION_S)
         while True:
@@ -221,10 +221,10 @@ class Writer:
             if known.error.code() not in _UNKNOWN_TOPIC:
                 raise KafkaException(known.error)
             if time.monotonic() > deadline:
-                raise NotFound(f"topic {self._topic} is not there, and the cluster does not make it by itself")
+                raise NotFound(f"topic {self._topic} does not exist, and the cluster does not auto-create it")
             self._producer.poll(0.05)
         if not was_there:
-            message(f"Topic {self._topic} was not there: it is made now, with {_partitions(len(known.partitions))}.")
+            message(f"Topic {self._topic} did not exist: created it with {_partitions(len(known.partitions))}.")
         if partition is not None and partition not in known.partitions:
             raise NotFound(f"topic {self._topic} has no partition {partition}, only 0 to {len(known.partitions) - 1}")
 
@@ -256,7 +256,7 @@ def _partitions(number: int) -> str:
 
 def _header(item: dict[str, Any]) -> tuple[str, bytes | None]:
     if not isinstance(item["key"], str):
-        raise TypeError("a header's key is a text")
+        raise TypeError("a header's key must be a string")
     return item["key"], _content(item, "value")
 
 

@@ -19,7 +19,7 @@ from tests.support.saved_text import saved
     ("arguments", "words"),
     [
         (["create", "allow", "alice", "read", "on", "topic", "t"], "write User:alice"),
-        (["delete", "--yes"], "which entries?"),
+        (["delete", "--yes"], "select the ACLs with"),
         (["delete", "--resource", "table"], "table is no kind"),
         (["explain", "User:a", "peek", "topic", "t"], "peek is no operation"),
     ],

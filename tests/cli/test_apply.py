@@ -48,7 +48,7 @@ def test_apply_diff_export(bootstrap: str, tmp_path: Path, capsys: pytest.Captur
     assert run(["apply", *options]) == Exit.OK
     assert run(["export", "topics", "-b", bootstrap]) == Exit.OK
     said = capsys.readouterr()
-    assert "no passwords" in said.err
+    assert "passwords are not exported" in said.err
     (tmp_path / "all.toml").write_text(said.out)
     assert run(["diff", "-f", str(tmp_path / "all.toml"), "-b", bootstrap]) == Exit.OK
     file.write_text("[topics.orders]\npartitions = 1\n")
@@ -91,7 +91,7 @@ def test_an_empty_file_deletes_nothing(bootstrap: str, tmp_path: Path, capsys: p
     file.write_text("\n")
     assert run(["apply", *options]) == Exit.OK
     assert run(["apply", *options, "--prune"]) == Exit.ERROR
-    assert "cluster.toml is empty: --prune would delete what it had" in capsys.readouterr().err
+    assert "cluster.toml is empty: --prune would delete everything it declared" in capsys.readouterr().err
     file.write_text("topics = {}")
     assert run(["apply", *options, "--prune"]) == Exit.OK
     assert "- topic kept" in capsys.readouterr().out

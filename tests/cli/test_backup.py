@@ -51,7 +51,7 @@ def test_a_place_that_is_taken_or_full_is_named(tmp_path: Path, capsys: pytest.C
         ("data/backup", "is in the data directory"),
         ("data", "is in the data directory"),
         ("monday", "has a backup already: name a new folder"),
-        ("monday.tar", "is there already: name a new file"),
+        ("monday.tar", "already exists: choose a new file name"),
         ("none/monday.tar", "none/monday.tar: No such file"),
     ):
         run(["backup", f"{tmp_path}/monday", *data])

@@ -31,11 +31,11 @@ def test_a_part_that_fails_leaves_the_others(monkeypatch: pytest.MonkeyPatch) ->
     parts = [("a", lambda: "pencil"), ("b", broken), ("c", lambda: "x" * 100 + "end"), ("d", lambda: "y" * 100)]
     said = pack(iter(parts), Redactor(["pencil"]), stream)
     found = contents(stream)
-    assert (said["a"], said["b"]) == ("ok", "not there: OSError: no such thing")
+    assert (said["a"], said["b"]) == ("ok", "unavailable: OSError: no such thing")
     assert found["a"] == "[hidden]"
     assert found["c"] == "x" * 37 + "end"
     assert sum(len(text) for name, text in found.items() if name != "parts.json") <= 100
-    assert json.loads(found["parts.json"])["c"].startswith("its beginning is missing")
+    assert json.loads(found["parts.json"])["c"].startswith("too long: only the end is included")
 
 
 def test_ends_of_logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

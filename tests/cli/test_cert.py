@@ -10,6 +10,7 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
+from moldau.core.base.extras import install_command
 from moldau.security import certificates, x509
 
 
@@ -54,4 +55,4 @@ def test_without_the_package_it_says_how_to_get_it(
     monkeypatch.delattr("moldau.security.certificates")
     monkeypatch.setitem(sys.modules, "moldau.security.certificates", None)
     assert cert(tmp_path, "ca") == Exit.ERROR
-    assert "pip install 'moldau[security]'" in capsys.readouterr().err
+    assert install_command("security") in capsys.readouterr().err

@@ -46,7 +46,7 @@ def test_it_waits_until_the_broker_serves_and_stops_it(play, tmp_path: Path) -> 
     assert (broker.log_path, broker.address.startswith("127.0.0.1:")) == (tmp_path / "new" / LOG_NAME, True)
     broker.check()
     broker.stop()
-    with pytest.raises(CliError, match="the broker ended with -15"):
+    with pytest.raises(CliError, match="the broker exited with -15"):
         broker.check()
 
 
@@ -60,7 +60,7 @@ def test_a_broker_that_does_not_start_is_quoted(play, tmp_path: Path) -> None:  
 
 def test_a_folder_that_cannot_be_made_is_named_with_the_way_out(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(CliError, match=r"nothing can be kept in .*/file/data: Not a directory") as error:
+    with pytest.raises(CliError, match=r"cannot write to .*/file/data: Not a directory") as error:
         BrokerChild.start(tmp_path / "file" / "data")
     assert "--data-dir" in (error.value.hint or "")
 
@@ -70,7 +70,7 @@ def test_a_directory_whose_broker_is_stopping_is_tried_again(  # type: ignore[no
 ) -> None:
     play(LOCKED, LOCKED, READY)
     BrokerChild.start(tmp_path).stop()
-    assert capsys.readouterr().err == f"{tmp_path} is in use by another process. Waiting up to 15 s for its end.\n"
+    assert capsys.readouterr().err == f"{tmp_path} is in use by another process. Waiting up to 15 s for it to exit.\n"
 
 
 def test_a_port_that_was_taken_meanwhile_is_chosen_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

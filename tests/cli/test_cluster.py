@@ -139,7 +139,7 @@ def test_config(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> Non
     assert run(["cluster", "config", "2", "--all"]) == Exit.OK
     assert "num.partitions" in capsys.readouterr().out
     assert run(["cluster", "config", "99"]) == Exit.NOT_FOUND
-    assert "broker 99 is not there" in capsys.readouterr().err
+    assert "broker 99 was not found" in capsys.readouterr().err
 
 
 def test_only_a_broker_that_is_away_is_forgotten(
@@ -149,7 +149,7 @@ def test_only_a_broker_that_is_away_is_forgotten(
     monkeypatch.setattr(wire_admin, "unregister_broker", lambda _, node: forgotten.append(node))
     cluster.held["t"] = topic(Partition(0, 1, (1, 7), (1,)))
     assert run(["cluster", "unregister", "2", "--yes"]) == Exit.ERROR
-    assert "broker 2 is at work" in capsys.readouterr().err
+    assert "broker 2 is running" in capsys.readouterr().err
     assert run(["cluster", "unregister", "7"]) == Exit.USAGE  # nobody can be asked
     assert "1 partitions still have a replica there (`moldau reassign plan --without 7`" in capsys.readouterr().err
     assert forgotten == []

@@ -123,7 +123,7 @@ def test_what_does_not_move_is_not_waited_for(
     monkeypatch.setattr(commands, "reassign", lambda *_: None)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     said = capsys.readouterr().err
-    assert "node 2 still has t-0: they are new, or their moves were called off" in said
+    assert "node 2 still has t-0: they are new, or their reassignment was cancelled" in said
     assert said.count("still being copied") == 1
 
 
@@ -142,7 +142,7 @@ def test_nothing_is_moved_from_a_controller_that_cannot_leave(
 def test_records_that_nobody_else_has_are_not_given_up(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     rig.hold(3, leader=-1)
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.ERROR
-    assert "nobody else has all records of t-0" in capsys.readouterr().err
+    assert "no other broker has all records of t-0" in capsys.readouterr().err
     assert rig.asked == []
 
 
@@ -157,9 +157,9 @@ def test_the_controllers_that_stay_can_decide(
     joins = [Config(commands.AUTO_JOIN, "true", "STATIC_BROKER_CONFIG")]
     monkeypatch.setattr(rig.cluster, "broker_configs", lambda _: joins, raising=False)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR  # it would get it back
-    assert "two controllers decide together" in capsys.readouterr().err
+    assert "the other one would lose its majority" in capsys.readouterr().err
 
 
 def test_a_node_that_nobody_knows(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "leave", "7", "--yes"]) == Exit.NOT_FOUND
-    assert "node 7 is not there" in capsys.readouterr().err
+    assert "node 7 was not found" in capsys.readouterr().err

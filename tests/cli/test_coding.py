@@ -62,7 +62,7 @@ def test_what_fits_is_json_and_the_rest_stays(client: RegistryClient, capsys: py
         record = FakeMessage(value, None)
         decode(record)
         assert record.value() == value
-    assert capsys.readouterr().err.count("shown as it is") == 1
+    assert capsys.readouterr().err.count("not decoded") == 1
 
 
 def test_json_becomes_what_serializers_write(client: RegistryClient) -> None:
@@ -96,7 +96,7 @@ def test_produce_and_consume(
     assert registry.get("/subjects") == ["topic-value"]
     assert [value for _, _, value, *_ in held.producers[0].produced] == [b"\0\0\0\0\1\x0e", b"\0\0\0\0\1\x10"]
     assert produce("wrong", "latest") == Exit.USAGE
-    assert b"line 2 does not fit the schema" in capfdbinary.readouterr().err
+    assert b"line 2 does not match the schema" in capfdbinary.readouterr().err
     assert produce("lines", "9") == Exit.NOT_FOUND
     assert produce("lines", "nothing") == Exit.USAGE
     assert run(["consume", "topic", "--exit", "--decode"]) == Exit.OK

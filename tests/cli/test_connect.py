@@ -38,7 +38,7 @@ def test_through_topics_and_out_again(tmp_path: Path, capsys: pytest.CaptureFixt
     assert written(tmp_path / "out") == ["a", "b", "c"]
     said = capsys.readouterr().err
     assert "connectors: lines; status: http://127.0.0.1:" in said
-    assert "without meaning here: plugin.path" in said
+    assert "ignored worker settings: plugin.path" in said
 
 
 def test_every_wrong_setting_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

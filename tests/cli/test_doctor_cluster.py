@@ -138,14 +138,14 @@ def test_compaction_that_waits_for_a_replica() -> None:
     assert lagging == {"table": {2}, "events": {3}}
     (found,) = doctor_cluster.compaction(lagging, {"table"})
     assert found.status is Status.WARN
-    assert found.found.startswith("held up in table:")
+    assert found.found.startswith("delayed in table:")
     assert "broker 2," in found.hint
     assert list(doctor_cluster.compaction(lagging, set())) == []
 
 
 def test_partitions() -> None:
     (fine,) = partitions({"t": topic((1, [1], [1]))}, 1)
-    assert (fine.status, fine.found) == (Status.OK, "1, all led and in sync")
+    assert (fine.status, fine.found) == (Status.OK, "1, all with a leader and in sync")
     leaderless, behind = partitions({"t": topic((-1, [1], [1]), (2, [1, 2], [2]))}, 2)
     assert (leaderless.status, leaderless.found) == (Status.FAIL, "without a leader: t-0")
     assert (behind.status, behind.found) == (Status.WARN, "replicas out of sync: t-1")

@@ -22,7 +22,7 @@ def test_this_machine_has_every_check(tmp_path: Path) -> None:
     expected = ["versions", "python", "event loop", "checksums", "descriptors", "memory", "clock", "data directory"]
     assert list(found) == [*expected, "disk space", "file system", "sync method", "sync"]
     assert found["versions"].found.startswith("moldau ")
-    assert "not there yet" in found["data directory"].found
+    assert "does not exist yet" in found["data directory"].found
     assert str(tmp_path) in found["sync"].found
     assert list(tmp_path.iterdir()) == [], "nothing is left behind"
 

@@ -66,7 +66,7 @@ def test_a_cluster_without_an_authorizer_has_a_way_out() -> None:
 def test_a_pattern_instead_of_a_topic_has_a_way_out() -> None:
     shown = describe(KafkaException(KafkaError(KafkaError.TOPIC_EXCEPTION)))
     assert shown is not None
-    assert "patterns are not taken" in (shown.hint or "")
+    assert "patterns are not supported" in (shown.hint or "")
 
 
 def test_errors_of_the_client_layer() -> None:
@@ -83,11 +83,11 @@ def test_errors_of_the_client_layer() -> None:
     [
         (NotListening("x"), Exit.TIMEOUT, "moldau serve"),
         (NoAddress("x"), Exit.USAGE, "a port alone"),
-        (NotServed("x"), Exit.TIMEOUT, "TLS or a login"),
+        (NotServed("x"), Exit.TIMEOUT, "requires TLS or SASL"),
         (AdvertisedUnreachable("x"), Exit.TIMEOUT, "advertised.listeners"),
-        (AdvertisedUnreachable("x"), Exit.TIMEOUT, "start that broker if it does not run"),
+        (AdvertisedUnreachable("x"), Exit.TIMEOUT, "start that broker if it is down"),
         (AdvertisedUntrusted("x"), Exit.ERROR, "moldau cert issue"),
-        (DiskTrouble("x"), Exit.ERROR, "make room"),
+        (DiskTrouble("x"), Exit.ERROR, "free space"),
         (LoginFailed("x"), Exit.DENIED, "sasl.password"),
         (TlsFailed("x"), Exit.ERROR, "ssl.truststore.location"),
         (Refused(ErrorCode.SASL_AUTHENTICATION_FAILED), Exit.DENIED, "sasl.password"),

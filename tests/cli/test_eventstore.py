@@ -102,8 +102,8 @@ def test_a_view_is_kept(
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["append", "t", "s", "{}", "--expected", "0"], 'is no JSON object with a "type"'),
-        (["append", "t", "s", "[", "--expected", "0"], 'is no JSON object with a "type"'),
+        (["append", "t", "s", "{}", "--expected", "0"], 'is not a JSON object with a "type"'),
+        (["append", "t", "s", "[", "--expected", "0"], 'is not a JSON object with a "type"'),
         (["project", "json", "x:y", "--database", "sqlite://"], "is not MODULE:NAME"),
         (["project", "nowhere_to_be_found:x", "x:y", "--database", "sqlite://"], "there is no module nowhere"),
         (["project", "json:loads", "x:y", "--database", "sqlite://"], "json:loads is of type function, not Projection"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from typing import Any
 
@@ -9,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.cli.format import as_json, compile_format
+from moldau.cli.format import FormatSink, JsonSink, as_json, compile_format
 from tests.support.fake_client import FakeMessage
 
 
@@ -67,3 +68,32 @@ def test_json() -> None:
         "headers": [{"key": "a", "value": "1"}, {"key": "b", "value_base64": "/g=="}, {"key": "c", "value": None}],
     }
     assert json.dumps(as_json(message(key=None)))
+
+
+def test_sink_format() -> None:
+    out = io.BytesIO()
+    sink = FormatSink(out, r"%v,")
+    sink.write([FakeMessage(value=b"a"), FakeMessage(value=b"b")])
+    sink.write([FakeMessage(value=b"c")])
+    sink.close()
+    assert out.getvalue() == b"a,b,c,"
+    with pytest.raises(ValueError):
+        FormatSink(out, "%q")
+
+
+@pytest.mark.parametrize("batches", [[], [1], [2, 3]])
+def test_sink_json_array(batches: list[int]) -> None:
+    out = io.BytesIO()
+    sink = JsonSink(out, as_list=True)
+    for size in batches:
+        sink.write([FakeMessage(value=b"x")] * size)
+    sink.close()
+    assert [item["value"] for item in json.loads(out.getvalue())] == ["x"] * sum(batches)
+
+
+def test_sink_one_object_a_line() -> None:
+    out = io.BytesIO()
+    sink = JsonSink(out, as_list=False)
+    sink.write([FakeMessage(value=b"a"), FakeMessage(value=b"b\n")])
+    sink.close()
+    assert [json.loads(line)["value"] for line in out.getvalue().splitlines()] == ["a", "b\n"]

@@ -62,7 +62,7 @@ def test_the_project_wins_and_is_looked_for_up_to_the_git_root(home: Path) -> No
     assert profiles.project_file(inner) == project / ".moldau.toml"
     assert profiles.active(inner, None) == Profile("project:1", "", {"x": "true"})
     assert profiles.active(inner, "other") == Profile("other:1")
-    with pytest.raises(ConfigError, match="there are: other, prod"):
+    with pytest.raises(ConfigError, match="available profiles: other, prod"):
         profiles.active(inner, "none")
 
 

@@ -11,10 +11,10 @@ from moldau.cli.main import run
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["set", "producer_byte_rate=1"], "whose quota is it"),
+        (["set", "producer_byte_rate=1"], "select the quota entity"),
         (["set", "--user", "alice", "producer_byte_rate=much"], "is not KEY=NUMBER"),
         (["set", "--user", "alice", "producer_byte_rate=nan"], "is not KEY=NUMBER"),
-        (["delete", "producer_byte_rate"], "whose quota is it"),
+        (["delete", "producer_byte_rate"], "select the quota entity"),
     ],
 )
 def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:

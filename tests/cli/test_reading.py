@@ -233,7 +233,7 @@ def test_a_start_that_cannot_be_is_a_usage_error() -> None:
 
 def test_a_missing_topic() -> None:
     connection = fake_connection(FakeTopic(name="other"))
-    with pytest.raises(NotFound, match="topic topic is not there"):
+    with pytest.raises(NotFound, match="topic topic does not exist"):
         read(connection)
 
 

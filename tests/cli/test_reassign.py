@@ -37,9 +37,9 @@ def test_a_broker_that_does_not_run_is_named(
 ) -> None:
     cluster_with(monkeypatch, (1, 3))
     assert run(["reassign", "plan"]) == Exit.OK
-    assert "broker 3 does not run: the plan takes everything from it" in capsys.readouterr().err
+    assert "broker 3 is not running: the plan moves all replicas off it" in capsys.readouterr().err
     assert run(["reassign", "plan", "--without", "3"]) == Exit.OK
-    assert "does not run" not in capsys.readouterr().err
+    assert "is not running" not in capsys.readouterr().err
 
 
 def test_a_plan_without_moves_replaces_an_earlier_one(
@@ -64,7 +64,7 @@ def test_nothing_begins_unasked(tmp_path: Path, capsys: pytest.CaptureFixture[st
     plan = tmp_path / "plan.json"
     plan.write_text('{"partitions": [{"topic": "t", "partition": 0, "replicas": [1]}]}')
     assert run(["reassign", "apply", str(plan)]) == Exit.USAGE
-    assert "Give 1 partitions to other brokers?" in capsys.readouterr().err
+    assert "Reassign 1 partitions to other brokers?" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("directory", "warned"), [("any", False), ("/other", True)])

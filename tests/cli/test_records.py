@@ -122,9 +122,9 @@ def test_consume_as_json(output: str, held: FakeConnection, capsys: pytest.Captu
     ("arguments", "problem"),
     [
         (["produce", "topic", "-k", "a", "-K", ":"], "--key or --key-separator"),
-        (["consume", "topic", "-f", "%q"], "%q is not in the format language"),
+        (["consume", "topic", "-f", "%q"], "%q is not a valid field in a format"),
         (["consume", "topic", "-f", "%v", "--output", "json"], "--format or --output"),
-        (["consume", "topic", "--output", "name"], "name is not a form of records"),
+        (["consume", "topic", "--output", "name"], "does not support --output name"),
         (["consume", "topic", "-o", "x"], "'x' is not start"),
         (["consume", "topic", "-n", "0"], "-n"),
         (["consume"], "TOPIC"),
@@ -153,4 +153,4 @@ def test_json_is_whole_after_ctrl_c(
 
 def test_a_missing_topic_is_not_found(held: FakeConnection, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["consume", "nope", "--exit"]) == Exit.NOT_FOUND
-    assert "topic nope is not there" in capsys.readouterr().err
+    assert "topic nope does not exist" in capsys.readouterr().err

@@ -11,18 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.cli import severity
-from moldau.cli.severity import (
-    CRITICAL,
-    DEBUG,
-    ERROR,
-    INFO,
-    MINUTE_MS,
-    PLAIN,
-    SEVERITIES,
-    WARNING,
-    minute_of,
-    severity_of,
-)
+from moldau.cli.severity import MINUTE_MS, minute_of
+from moldau.connect.files.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING, severity_of
 
 
 def _minute(text: str) -> int:

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from moldau.cli import topic_changes
+from moldau.cli import topics
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from tests.support.fake_cluster import FakeCluster, a_topic
@@ -15,7 +15,7 @@ from tests.support.fake_cluster import FakeCluster, a_topic
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster({"a": a_topic("a")}, {("a", 1): 12})
-    monkeypatch.setattr(topic_changes, "Cluster", made)
+    monkeypatch.setattr(topics, "Cluster", made)
     return made
 
 

@@ -86,12 +86,12 @@ def test_a_topic_that_had_to_be_made_is_said(capsys: pytest.CaptureFixture[str])
     Writer(connection(), "topic", Shape())
     assert capsys.readouterr().err == ""
     Writer(connection(absent=2), "topic", Shape())
-    assert capsys.readouterr().err == "Topic topic was not there: it is made now, with 2 partitions.\n"
+    assert capsys.readouterr().err == "Topic topic did not exist: created it with 2 partitions.\n"
 
 
 def test_a_topic_that_nobody_makes_is_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writing, "_CREATION_S", 0.0)
-    with pytest.raises(NotFound, match="topic topic is not there, and the cluster does not make it by itself"):
+    with pytest.raises(NotFound, match="topic topic does not exist, and the cluster does not auto-create it"):
         Writer(connection(absent=1_000_000), "topic", Shape())
 
 
@@ -145,7 +145,7 @@ def test_the_key_option_is_for_json_without_a_key() -> None:
 def test_json_that_is_no_record_deletes_no_key(line: bytes) -> None:
     with pytest.raises(CliError, match='line 1 has no "value" in it') as refused:
         written([line], form="ndjson")
-    assert "without -i ndjson" in (refused.value.hint or "")
+    assert "omit -i ndjson" in (refused.value.hint or "")
     assert written([b'{"key": "k"}'], form="ndjson") == [(b"k", None, -1, None)]
 
 

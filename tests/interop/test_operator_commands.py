@@ -118,7 +118,7 @@ def check_a_throttle_is_removed_when_its_move_is_cancelled(moldau: Commands, tmp
     lists = {("cancelled", LEADERS): {"0:1"}, ("cancelled", FOLLOWERS): {"0:2"}}
     wait_until("the throttle is set", lambda: throttle(moldau) == (lists, {10}))
     assert "1 partitions are throttled to 10 bytes/s" in moldau("reassign status")
-    assert "1 called off" in moldau("reassign cancel")
+    assert "1 cancelled" in moldau("reassign cancel")
     wait_until("the throttle is removed", lambda: throttle(moldau) == ({}, set()))
 
 
@@ -167,7 +167,7 @@ def check_an_unclean_election_and_then_no_quorum(cluster: Nodes[Any], moldau: Co
     cluster.nodes[3].stop()
     wait_until("there is no leader", lambda: cluster.partition("unclean").leader_id < 0)
     assert "the election failed for unclean-0" in moldau("cluster elect --topic unclean", Exit.ERROR)
-    assert "lost for good" in moldau("cluster elect --unclean", Exit.USAGE)
+    assert "lost permanently" in moldau("cluster elect --unclean", Exit.USAGE)
     assert cluster.partition("unclean").leader_id < 0
     rows = {row["topic"]: row for row in moldau.json("cluster elect --unclean --yes", Exit.ERROR)}
     assert (rows["unclean"]["leader"], rows["unclean"]["new_leader"]) == (None, 2)

@@ -48,7 +48,7 @@ def test_a_user_from_the_first_password_to_the_last(place: Place) -> None:
     (row,) = moldau.json("user", "list", name)
     assert row["mechanisms"] == ["SCRAM-SHA-256", "SCRAM-SHA-512"]
     moldau.any("user", "create", name, stdin=b"other\n")
-    assert (moldau.code, "is there already" in moldau.err) == (1, True)
+    assert (moldau.code, "already exists" in moldau.err) == (1, True)
     generated = moldau("user", "password", name, "--generate").decode().strip()
     assert gets_in(place.listener, "SCRAM-SHA-256", name, generated)
     moldau("user", "delete", name, "--yes")
