@@ -26,15 +26,25 @@ def test_it_uses_the_listener_where_people_log_in() -> None:
     assert "--command-config /c " in line("PLAINTEXT://127.0.0.1:1", moldau_console_config="/c")
 
 
-def test_without_a_listener_for_it_there_is_none() -> None:
-    config = configs_from({"log.dirs": "/x"}).broker
+@pytest.mark.parametrize(("listener", "starts"), [("", 0), ("127.0.0.1:1", 1)])
+def test_it_is_started_only_with_a_listener(monkeypatch: pytest.MonkeyPatch, listener: str, starts: int) -> None:
+    config = configs_from({"log.dirs": "/x", "moldau.console.listener": listener}).broker
+    started: list[tuple[str, ...]] = []
+
+    async def spawn(*arguments: str, **_options: object) -> None:
+        started.append(arguments)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", spawn)
 
     async def live() -> None:
         process = ConsoleProcess(config, config.endpoints())
         process.start()
+        await asyncio.sleep(0)  # lets its task run; `stop` would cancel it before its first step
         await process.stop()
 
     asyncio.run(live())
+    assert started == [tuple(command(config, config.endpoints()))] * starts
 
 
 @pytest.mark.parametrize(("status", "starts"), [(2, 1), (7, 3)])
@@ -43,7 +53,7 @@ def test_one_that_dies_is_started_again(
 ) -> None:
     config = configs_from({"log.dirs": "/x", "moldau.console.listener": "127.0.0.1:1"}).broker
     monkeypatch.setattr(module, "AGAIN_FIRST_S", 0.0)
-    ended = [f"the console ended with {status}"]
+    ended = [f"the console exited with code {status}"]
 
     async def live() -> None:
         process = ConsoleProcess(config, config.endpoints())
@@ -56,4 +66,4 @@ def test_one_that_dies_is_started_again(
     with caplog.at_level(logging.ERROR):
         asyncio.run(live())
     assert len(caplog.messages) >= starts
-    assert ("is not started again" in caplog.text) is (status == 2)
+    assert ("will not be restarted" in caplog.text) is (status == 2)

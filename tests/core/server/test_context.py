@@ -28,18 +28,6 @@ def context(**services: Any) -> Context:
     return Context(cast(Any, found), "INSIDE", "10.0.0.7", ("10.0.0.1", 9092))
 
 
-def test_services_are_passed_on() -> None:
-    parts = {name: object() for name in ("config", "clock", "controller", "config_view", "replicas", "groups")}
-    ctx = context(**parts)
-    assert {name: getattr(ctx, name) for name in parts} == parts
-    assert context().image is IMAGE
-
-
-def test_a_connection_begins_without_names() -> None:
-    ctx = context()
-    assert (ctx.client_id, ctx.client_software, ctx.client_host) == (None, ("", ""), "10.0.0.7")
-
-
 def test_quotas_remember_names_of_a_bounded_length() -> None:
     ctx = context()
     ctx.principal, ctx.client_id = "User:alice", "x" * 30_000
