@@ -1,14 +1,13 @@
 """Moldau: a streaming platform that speaks the Apache Kafka protocol, in Python.
 
-The public face of the package. It imports nothing heavy: `import moldau` must stay cheap, so what is more than the
-version comes at its first use.
+`import moldau` must stay cheap, so everything but the version is imported on first use.
 """
 
 __version__ = "0.1.0"
 
 __all__ = ["Broker", "ConfigError", "KafkaError", "MoldauError", "StorageError", "__version__"]
 
-_HOMES = {
+_MODULES = {
     "Broker": "moldau.embedded",
     "ConfigError": "moldau.core.base.errors",
     "KafkaError": "moldau.core.base.errors",
@@ -20,10 +19,10 @@ _HOMES = {
 def __getattr__(name: str) -> object:
     import importlib
 
-    home = _HOMES.get(name)
-    if home is None:
+    module = _MODULES.get(name)
+    if module is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value: object = getattr(importlib.import_module(home), name)
+    value: object = getattr(importlib.import_module(module), name)
     globals()[name] = value
     return value
 

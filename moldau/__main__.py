@@ -1,4 +1,4 @@
-"""Where the `moldau` command and `python -m moldau` begin. Nothing else lives here."""
+"""Entry point of the `moldau` command and of `python -m moldau`."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ import signal
 
 
 def main() -> None:
-    """Run the command line of this process, and exit."""
     interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if interruptible:
-        # Ctrl-C while modules are loaded ends the process by the signal; Python's handler would show where it was.
+        # Ctrl-C during imports should end the process quietly; Python's handler would print a traceback.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     from moldau.cli import main as command
 

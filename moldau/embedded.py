@@ -1,17 +1,16 @@
-"""A broker inside a program: `async with Broker() as broker`, on the program's own event loop.
+"""A broker embedded in a program, running on the program's own event loop.
 
     from moldau import Broker
 
     async with Broker() as broker:
         print(broker.bootstrap_servers)
 
-It is the broker of `moldau serve` with other defaults: any free port of 127.0.0.1, and groups that start without
-waiting three seconds for a second member. Without a data directory it is **ephemeral**: its directory is a temporary
-one, removed at the end, and nothing is ever synced to the disk (`moldau.durability=page-cache`): who gives up the
-directory at the end gains nothing from syncs. With a data directory acks=all means synced, as always.
+It is the broker of `moldau serve` with different defaults: a free port on 127.0.0.1, and no initial rebalance delay for
+groups. Without a data directory it is **ephemeral**: it uses a temporary directory, removes it when it stops, and never
+syncs (`moldau.durability=page-cache`). With a data directory, acks=all means synced, as usual.
 
-What is not done here: signals, limits of the process, garbage collection; they belong to the program (`core.server.run`
-sets them for a broker's own process). Blocking clients need a thread of their own: `moldau.testing` has one.
+Signals, process limits and garbage collection are left to the program. Blocking clients need the broker in another
+thread: use `moldau.testing`.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from moldau.core.server.settings import Given, load
 
 log = logging.getLogger("moldau.embedded")
 
-# Below whatever the caller sets.
+# The caller's config overrides these.
 DEFAULTS = {"group.initial.rebalance.delay.ms": "0"}
 EPHEMERAL_DEFAULTS = {
     **DEFAULTS,
@@ -48,18 +47,18 @@ Value = str | int | float | bool
 
 
 class UnsyncedFiles(OsFiles):
-    """The disk of a directory that ends with its broker: everything but the syncs."""
+    """File access without syncs, for a temporary data directory."""
 
-    makes_room = False  # that is for quick syncs
+    makes_room = False  # preallocation only speeds up syncs
 
     def sync_data(self, handle: int) -> None:
-        """Nothing needs to outlive the machine."""
+        """Skipped: the data is temporary."""
 
     def sync_filesystem(self, handle: int) -> None:
-        """Nothing needs to outlive the machine."""
+        """Skipped: the data is temporary."""
 
     def sync_directory(self, path: str) -> None:
-        """Nothing needs to outlive the machine."""
+        """Skipped: the data is temporary."""
 
     def write_file(self, path: str, content: bytes) -> None:
         temporary = path + ".tmp"
@@ -69,11 +68,11 @@ class UnsyncedFiles(OsFiles):
 
 
 class Broker:
-    """One broker on the running loop (asyncio or uvloop), as an async context manager; may be used again afterwards.
+    """A broker on the running loop (asyncio or uvloop), used as an async context manager. It can be restarted.
 
-    `data_dir`: where its data lives; None makes it ephemeral (see the module). `port`: 0 takes a free one.
-    `config`: settings by Kafka's names, as texts, numbers or booleans; they go before every default, and a
-    `listeners` among them before `port`. `clock` and `files`: for tests that move the time or break the disk.
+    `data_dir`: the data directory; None makes the broker ephemeral. `port`: 0 picks a free one. `config`: settings
+    under Kafka's names, as strings, numbers or booleans; they override the defaults, and `listeners` overrides `port`.
+    `clock` and `files`: for tests that control time or inject disk faults.
     """
 
     def __init__(
@@ -95,45 +94,45 @@ class Broker:
 
     @property
     def ephemeral(self) -> bool:
-        """Whether the data ends with the broker, and is never synced unless the config asks for it."""
+        """Whether the data is removed when the broker stops. It is not synced unless the config asks for it."""
         return self._data_dir is None and not self._config.keys() & {"log.dirs", "log.dir"}
 
     @property
     def server(self) -> ServerBroker:
-        """The broker behind this face. Raises RuntimeError unless it runs."""
+        """The underlying server. Raises RuntimeError if the broker is not running."""
         if self._server is None:
             raise RuntimeError("the broker is not running: use it inside `async with`")
         return self._server
 
     @property
     def failed(self) -> bool:
-        """Whether the metadata's log directory, or every one, is offline; the log says why.
+        """Whether the metadata log directory, or every log directory, is offline. The log has the cause.
 
-        `moldau serve` ends then; a program may.
+        `moldau serve` exits in this case; an embedding program decides for itself.
         """
         return self.server.failed.is_set()
 
     @property
     def port(self) -> int:
-        """The port of the first listener. Raises RuntimeError unless the broker runs."""
+        """The port of the first listener. Raises RuntimeError if the broker is not running."""
         return self.server.endpoints[0].port
 
     @property
     def bootstrap_servers(self) -> str:
-        """What clients are told to connect to, as host:port. Raises RuntimeError unless the broker runs."""
+        """The address for clients, as host:port. Raises RuntimeError if the broker is not running."""
         endpoint = self.server.endpoints[0]
         host = "127.0.0.1" if endpoint.host in ANY_ADDRESS else endpoint.host
         return f"[{host}]:{endpoint.port}" if ":" in host else f"{host}:{endpoint.port}"
 
     async def start(self) -> None:
-        """Start; returns once clients are served.
+        """Start the broker and return once it accepts clients.
 
-        Raises ConfigError for a setting that cannot be, StorageError for a directory or port that cannot be used,
-        RuntimeError if it runs already. Nothing is left behind then.
+        Raises ConfigError for an invalid setting, StorageError for an unusable directory or port, and RuntimeError if
+        it is already running. A failed start leaves nothing behind.
         """
         if self._server is not None:
             raise RuntimeError("the broker is running already")
-        settings = self._settings()  # first: nothing is made for settings that cannot be
+        settings = self._settings()  # validate before creating anything
         if self.ephemeral:
             self._temporary = tempfile.TemporaryDirectory(prefix="moldau-", ignore_cleanup_errors=True)
             settings["log.dirs"] = self._temporary.name
@@ -145,10 +144,13 @@ class Broker:
             raise
         self._server = server
         if self.ephemeral:
-            log.info("an ephemeral broker serves %s: its data is not synced, and ends with it", self.bootstrap_servers)
+            log.info(
+                "an ephemeral broker is listening on %s: its data is not synced and is removed when it stops",
+                self.bootstrap_servers,
+            )
 
     async def stop(self) -> bool:
-        """Stop in order; True if all that was acknowledged is on the disk (or needs not be). Twice is harmless."""
+        """Shut down cleanly. True if all acknowledged data is on disk, or need not be. Safe to call twice."""
         server, self._server = self._server, None
         if server is None:
             return True
@@ -167,11 +169,11 @@ class Broker:
         await self.stop()
 
     def _settings(self) -> dict[str, str]:
-        """All settings but an ephemeral directory. Raises ConfigError. The environment is not asked."""
+        """All settings except an ephemeral directory. Ignores the environment. Raises ConfigError."""
         given = {key: Given(text, "config") for key, text in self._config.items()}
         if self._data_dir is not None:
             if given.keys() & {"log.dirs", "log.dir"}:
-                raise ConfigError("config: log.dirs and data_dir both say where the data lives")
+                raise ConfigError("config: log.dirs and data_dir are both set; use only one of them")
             given["log.dirs"] = Given(self._data_dir, "data_dir")
         given.setdefault("listeners", Given(f"PLAINTEXT://127.0.0.1:{self._port}", "port"))
         mode = EPHEMERAL_DEFAULTS if self.ephemeral else DEFAULTS
@@ -185,7 +187,7 @@ class Broker:
         return UnsyncedFiles() if self.ephemeral and durability == "page-cache" else OsFiles()
 
     async def _remove(self) -> None:
-        """The directory of an ephemeral broker goes; off the loop, it may hold many files."""
+        """Remove an ephemeral broker's directory, in a thread because it may hold many files."""
         temporary, self._temporary = self._temporary, None
         if temporary is not None:
             await asyncio.to_thread(temporary.cleanup)

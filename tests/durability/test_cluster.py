@@ -100,5 +100,8 @@ def test_brokers_side_by_side_on_one_machine(tmp_path: Path) -> None:
         assert ports == {1: node.port + 2, 2: node.port + 3}
         os.kill(children_of(node.pid)[1], signal.SIGKILL)
         # Where the next process has registered first, the controller refuses what it is told.
-        wait_until("the supervisor tells the controller", lambda: "told that broker 2 has ended" in node.log_tail(200))
+        wait_until(
+            "the supervisor tells the controller",
+            lambda: "notified the controller that broker 2 has exited" in node.log_tail(200),
+        )
         assert sorted(consume(node.bootstrap, EACH)) == list(range(EACH))

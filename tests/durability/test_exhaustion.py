@@ -115,7 +115,7 @@ def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: P
             # Whom a full backlog answered with a SYN cookie takes himself for connected while the broker has never
             # heard of him, and since he sends nothing he never knocks again: only others can make the flood complete.
             deadline = time.monotonic() + 60.0
-            while "few descriptors are left" not in broker.log_path.read_text():
+            while "few file descriptors are left" not in broker.log_path.read_text():
                 assert time.monotonic() < deadline, "the flood did not arrive"
                 time.sleep(0.2)
                 knock(broker, 8, flood)

@@ -1,1 +1,1 @@
-"""Sessions, dispatch, one handler file per API, and the composition root of a broker."""
+"""The broker and controller server: listeners, request handling, and the wiring of the lower layers."""

@@ -1,11 +1,9 @@
-"""How transactional batches get into partitions: the coordinator has the partition in the transaction first.
+"""Verifies that a partition is part of a transaction before a transactional batch is appended to it.
 
-Once a transaction is open in a partition's log its batches go straight there. The first one is held until the
-coordinator has said that the partition is in the transaction (Produce up to 11), or has put it there (KIP-890, from
-12 on), and its answer is committed: then the marker that ends the transaction reaches this partition too. What comes
-behind a batch that is held is held as well: batches are appended in the order they came.
-
-Lives here: who is held, and what producers are told. What never lives here: the coordinator's rules, the answer.
+Once a transaction is open in a partition's log, its batches are appended directly. The first batch is held until the
+coordinator has verified the partition (Produce up to v11) or added it (KIP-890, from v12) and has committed that
+result. This guarantees that the transaction's marker reaches the partition. Later batches of the same producer are held
+too, to keep their order.
 """
 
 from __future__ import annotations
@@ -28,28 +26,27 @@ ADDS_SINCE = 12
 ABORTABLE_SINCE = 11
 TOPIC_IDS_SINCE = 13
 
-Coordinator = TransactionCoordinator | TransactionPartitions  # of this broker, or of all
+Coordinator = TransactionCoordinator | TransactionPartitions  # local only, or on any broker
 Outcome = int | Duplicate | Refusal
-Then = Callable[[Outcome, bytes], None]  # what became of a batch that was held, and the batch
+Then = Callable[[Outcome, bytes], None]  # receives a held batch's outcome, and the batch
 
 
 class NotAdmitted(Refusal):
-    """A refusal by the coordinator: the log was never asked."""
+    """The coordinator rejected the batch; no append was attempted."""
 
     __slots__ = ()
 
 
 NOT_ADDED = "Partition was not added to the transaction"
 
-# Errors of the coordinator that pass. Older clients may not try again after them, but all do after
-# NOT_ENOUGH_REPLICAS.
+# Transient coordinator errors. Older clients may not retry them, but all clients retry NOT_ENOUGH_REPLICAS.
 _PASSING = frozenset(
     {
         ErrorCode.CONCURRENT_TRANSACTIONS,
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
         ErrorCode.NOT_COORDINATOR,
-        ErrorCode.OPERATION_NOT_ATTEMPTED,  # its image lacks another partition of the request
+        ErrorCode.OPERATION_NOT_ATTEMPTED,  # the coordinator does not know another partition of the request yet
     }
 )
 
@@ -60,13 +57,13 @@ class _Held(NamedTuple):
     partition: Partition
     records: bytes
     then: Then
-    known: Transaction | None  # what the partition knew of the producer's transactions
+    known: Transaction | None  # the producer's transaction state in the partition when the batch arrived
 
 
 class Admissions:
-    """What is held back, of all connections: batches by partition and producer.
+    """Counts the held batches of all connections, by partition and producer.
 
-    `verifies`: whether those of older clients are held at all (`transaction.partition.verification.enable`).
+    `verifies`: whether batches of older clients are verified (`transaction.partition.verification.enable`).
     """
 
     __slots__ = ("_held", "coordinator", "verifies")
@@ -93,9 +90,9 @@ class Admissions:
 
 
 class Admission:
-    """One Produce request with a transactional id.
+    """The appends of one transactional Produce request.
 
-    What it holds while `gathering` is asked for together, by `ask`; what comes later, for itself.
+    Batches held while `gathering` are verified in one coordinator request; later ones are verified one by one.
     """
 
     __slots__ = ("_admissions", "_gathered", "_name", "_version", "gathering")
@@ -108,7 +105,7 @@ class Admission:
         self.gathering = True
 
     def append(self, partition: Partition, records: Any, then: Then) -> Outcome | None:
-        """Append a batch as `PartitionLog.append` does. None: it is held, and `then` gets the outcome."""
+        """Append a batch, like a log does. Returns None if it is held; `then` receives the outcome later."""
         log = partition.appends
         if len(records) < HEADER_SIZE:
             return log.append(records, partition.leader_epoch)
@@ -129,7 +126,7 @@ class Admission:
         return None
 
     def ask(self) -> None:
-        """Have the coordinator let in what was held."""
+        """Ask the coordinator to verify or add the partitions of the held batches."""
         self.gathering = False
         gathered, self._gathered = self._gathered, {}
         coordinator = self._admissions.coordinator
@@ -160,11 +157,11 @@ class Admission:
             error = ErrorCode.CONCURRENT_TRANSACTIONS  # it ended while this batch waited
         elif self._version < ADDS_SINCE and ended_since(producers, caller, known):
             error = ErrorCode.CONCURRENT_TRANSACTIONS
-        if partition.closed:  # another broker leads it by now, whose records the log takes
+        if partition.closed:  # leadership moved, and the log now follows the new leader
             return Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if error is not ErrorCode.NONE:
             return self.refusal(error)
-        # One that came before it may have been refused while this one waited.
+        # An earlier batch may have been rejected while this one waited.
         if refused and (early := refused.problem(self._key_of(partition), partition.index, records, producers)):
             return early
         if self._version >= ADDS_SINCE and _skips(partition, records):
@@ -176,9 +173,9 @@ class Admission:
         return partition.topic if self._version < TOPIC_IDS_SINCE else partition.topic_id
 
     def refusal(self, error: ErrorCode) -> NotAdmitted:
-        """What a producer is told where the coordinator said `error`."""
+        """Translate a coordinator error into the error for the producer."""
         if error is ErrorCode.CONCURRENT_TRANSACTIONS and self._version >= ADDS_SINCE:
-            return NotAdmitted(error)  # these clients expect it while the last transaction ends
+            return NotAdmitted(error)  # these clients expect it while the previous transaction completes
         if error in _PASSING:
             return NotAdmitted(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -192,16 +189,16 @@ class Admission:
 
 
 def _skips(partition: Partition, records: bytes) -> bool:
-    """Whether a producer that the partition does not know begins with another sequence than 0.
+    """Whether a producer unknown to the partition starts with a sequence other than 0.
 
-    By KIP-890 it cannot have forgotten anything: each transaction has an epoch of its own, whose sequences begin at 0.
+    With KIP-890 that is always an error: each transaction has its own epoch, whose sequences start at 0.
     """
     header = HEADER.unpack_from(records)
     return header[BASE_SEQUENCE] != 0 and partition.log.producers.state(header[PRODUCER_ID]) is None
 
 
 class Appended:
-    """Stands for an `Admission` where the outcome is there."""
+    """Stands in for a `TransactionalAppend` when the outcome is already known."""
 
     __slots__ = ("_outcome",)
 

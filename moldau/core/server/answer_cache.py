@@ -1,8 +1,7 @@
-"""Encoded answers that many clients ask for: a thousand that reconnect at once must not stall the loop.
+"""Caches encoded responses, so that a thousand clients that reconnect at once do not stall the event loop.
 
-Lives here: when an answer still holds, and how much is kept. Answers hold while the topics and brokers of the committed
-metadata stay what they are, and what clients may do; that is known by identity, so that other changes (a block of
-producer ids, a group's setting) cost nobody anything. What is asked and answered is the handlers'.
+Entries stay valid while the committed topics, brokers and ACLs are unchanged. These are compared by identity, so
+unrelated metadata changes (a producer id block, a group config) do not invalidate the cache.
 """
 
 from __future__ import annotations
@@ -12,14 +11,14 @@ from collections.abc import Hashable
 from moldau.core.base.options import KIB, MIB
 from moldau.core.metadata.image import ClusterImage
 
-# Strangers must not fill the memory with answers to questions nobody asks twice.
+# Clients must not be able to fill the memory with one-off requests.
 ENTRIES_MAX = 5000
 ENTRY_BYTES_MAX = 128 * KIB
 BYTES_MAX = 32 * MIB
 
 
 class AnswerCache:
-    """Answers by their question, all of the same topics, brokers and rights."""
+    """Encoded responses by request key, all for the same topics, brokers and ACLs."""
 
     __slots__ = ("_answers", "_authorizer", "_brokers", "_bytes", "_topics")
 
@@ -34,7 +33,7 @@ class AnswerCache:
         return len(self._answers)
 
     def get(self, image: ClusterImage, authorizer: object, question: Hashable) -> bytes | None:
-        """The answer, if it was given before and still holds under `image` and `authorizer` (None: no rights count)."""
+        """The cached response, if it is still valid for `image` and `authorizer` (None without ACLs)."""
         if (
             image.topics_by_id is not self._topics
             or image.brokers is not self._brokers
@@ -46,7 +45,7 @@ class AnswerCache:
         return self._answers.get(question)
 
     def put(self, question: Hashable, answer: bytes, *, popular: bool) -> None:
-        """Keep an answer, made under the image of the last `get`. `popular`: however large it is."""
+        """Cache a response built from the image of the last `get`. `popular`: ignore the size limit for entries."""
         if len(answer) > ENTRY_BYTES_MAX and not popular:
             return
         if len(self._answers) >= ENTRIES_MAX or self._bytes + len(answer) > BYTES_MAX:
@@ -55,12 +54,11 @@ class AnswerCache:
         self._bytes += len(answer)
 
     def share(self, question: Hashable, answer: bytes) -> None:
-        """One more question with an answer that was just put here."""
+        """Add another key for a response that was just cached."""
         if len(self._answers) >= ENTRIES_MAX:
             self.clear()
         self._answers[question] = answer
 
     def clear(self) -> None:
-        """Forget all."""
         self._answers.clear()
         self._bytes = 0

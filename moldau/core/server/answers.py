@@ -1,10 +1,8 @@
-"""The answers of one connection, in the order of their requests.
+"""Sends one connection's responses in request order.
 
-An answer that waits holds back those behind it; they are kept encoded, with counted references to slices of files.
-Where several wait, all that come in one turn of the loop leave together: a system call costs more than an answer.
-What waits and what is held counts against the budget of answers.
-
-Never here: what is asked (sessions) and how bytes leave (`core.net.outbox`).
+A pending response holds back later ones, which are kept encoded, with counted references to file slices. Responses that
+complete in the same loop iteration are written together, because a system call costs more than a response. Pending and
+held responses count against the send budget.
 """
 
 from __future__ import annotations
@@ -23,11 +21,11 @@ from moldau.core.server.registry import Endpoint
 
 log = logging.getLogger("moldau.server")
 
-HEAVY = 64 * KIB  # from here on a waiting answer counts at once, below at the next sweep
+HEAVY = 64 * KIB  # a pending response of this size is checked against the budget at once, not at the next tick
 
 
 class Answers:
-    """See the module. `on_fewer_waiting` is called when fewer answers wait, `on_broken` when one cannot be encoded."""
+    """`on_fewer_waiting` is called when the queue shrinks, `on_broken` when a response cannot be encoded."""
 
     __slots__ = (
         "_budget",
@@ -57,16 +55,16 @@ class Answers:
         self._on_broken = on_broken
         self._on_completed = self._completed
         self._call_soon = call_soon
-        self.due = False  # the first one came, and is about to leave with those behind it
-        # (Pending, correlation id, endpoint) or (encoded chunks, 0, None), oldest first. The first one is always a
-        # Pending, and not done unless it is due: nothing is held unless something waits. For others to look at only.
+        self.due = False  # the head is complete and a send is scheduled
+        # (Pending, correlation id, endpoint) or (encoded chunks, 0, None), oldest first. The head is always a Pending,
+        # and is not done unless a send is scheduled. Read-only for other classes.
         self.queue: deque[tuple[Any, int, Any]] = deque()
         self.held_bytes = 0
-        self.waiting_bytes = 0  # what those who wait take
+        self.waiting_bytes = 0  # total weight of the pending responses
         self.closed = False
 
     def give(self, answer: Any, correlation: int, endpoint: Endpoint) -> None:
-        """An answer that is there: it leaves now, or behind those that wait."""
+        """Send a completed response now, or queue it after the pending ones."""
         if self.queue:
             self.queue.append((self._held(answer, correlation, endpoint), 0, None))
             return
@@ -77,7 +75,7 @@ class Answers:
             self._outbox.write_chunks(chunks)
 
     def wait(self, answer: Pending[Any], correlation: int, endpoint: Endpoint) -> None:
-        """An answer that something else completes."""
+        """Queue a pending response."""
         self.queue.append((answer, correlation, endpoint))
         weight = answer.weight
         self.waiting_bytes += weight
@@ -88,7 +86,7 @@ class Answers:
         answer.then(self._on_completed)
 
     def close(self) -> None:
-        """Nobody wants them any more: whoever would complete one may drop its state."""
+        """Release held responses and abandon pending ones."""
         self.closed = True
         queue, self.queue = self.queue, deque()
         for answer, correlation, endpoint in queue:
@@ -102,7 +100,7 @@ class Answers:
         self.held_bytes = self.waiting_bytes = 0
 
     def _completed(self, value: Any) -> None:
-        """A waiting answer came: alone it leaves now, else next turn, with all that are ready in order."""
+        """Send a completed response: now if it is the only one, else with the others in the next loop iteration."""
         if self.closed:
             return
         queue = self.queue
@@ -123,7 +121,7 @@ class Answers:
             self._call_soon(self.send_due)
 
     def send_due(self) -> None:
-        """Send what is due, if anything still is: in the loop's next turn, or now where the connection ends."""
+        """Perform the scheduled send, if any. Called in the next loop iteration, or when the connection closes."""
         if self.due:
             self.due = False
             self._send(self._ready())
@@ -139,7 +137,7 @@ class Answers:
         self._on_fewer_waiting()
 
     def _ready(self) -> list[Any]:
-        """What may leave now, from the front of the queue."""
+        """Take the completed responses from the head of the queue."""
         queue = self.queue
         ready: list[Any] = []
         held = waited = 0
@@ -160,7 +158,7 @@ class Answers:
         return ready
 
     def _encode_completed(self) -> None:
-        """Answers that came behind one that waits are held like those that never waited."""
+        """Encode and hold responses that completed while an earlier one is still pending."""
         for at, (answer, correlation, endpoint) in enumerate(self.queue):
             if endpoint is not None and answer.done:
                 self.queue[at] = (self._held(answer.value, correlation, endpoint), 0, None)
@@ -175,9 +173,9 @@ class Answers:
         return chunks
 
     def _encode(self, answer: Any, correlation: int, endpoint: Endpoint) -> list[Any]:
-        """The whole frame of an answer: bytes, and slices of files where it holds records.
+        """The response frame as chunks: bytes, and file slices for records.
 
-        Nothing gets out of here: those who complete a waiting answer have others to serve.
+        Never raises: the caller that completed a pending response has other waiters to complete.
         """
         encode = endpoint.encode
         try:
@@ -185,7 +183,7 @@ class Answers:
                 return response_chunks(correlation, endpoint.encode_chunks(answer), endpoint.response_flexible)
             body = answer if type(answer) is bytes else encode(answer)
         except Exception:
-            log.exception("an answer of %s cannot be encoded: closing its connection", endpoint.api.name)
+            log.exception("cannot encode a %s response: closing the connection", endpoint.api.name)
             self.closed = True
             self._on_broken()
             return []

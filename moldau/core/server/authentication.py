@@ -1,8 +1,8 @@
-"""One connection's authentication: the pure dialogue, and what its steps do to the connection.
+"""SASL authentication of one connection: drives the SASL exchange and applies its result to the connection.
 
-    the gate is shut: ApiVersions once, then SASL, nothing else --proven--> open --session over--> shut again
+    gate shut (one ApiVersions, then only SASL) --authenticated--> gate open --session expired--> gate shut
 
-A failure is answered after a delay, then the connection ends. Never here: frames, and how a mechanism works.
+A failure is reported after a delay, then the connection is closed.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ from moldau.security.sasl import Answer, Dialogue, Exchange, State
 from moldau.security.scram import Known, Lookup, Mechanism, ScramExchange
 
 NONCE_BYTES = 24
-# How soon after one renewal began the next one may begin, as in Kafka. The first one of a session that ends may come at
-# any time; of one that does not end there is nothing to renew, and Kafka refuses it altogether.
+# Minimum time between two re-authentications, as in Kafka. The first one of an expiring session is allowed at any time.
+# Kafka rejects it altogether for a session that never expires.
 REAUTH_LEAST_MS = 1000
 
-# Salts for users who are not there; they need to hold no longer than the process.
+# Seeds the fake salts of unknown users, which only need to be stable within one process.
 _SECRET = os.urandom(32)
 
 
-# The answer to a token, and how long the session lasts from now (0: for good, or it has not begun); or a refusal.
+# The server's reply and the session lifetime in ms (0: unlimited, or not authenticated yet); or a failure.
 Outcome = tuple[bytes, int] | AuthenticationFailed
 
 
 class Authentication:
-    """`open_gate` and `shut_gate`: the connection answers everything, or nothing but SASL.
+    """`open_gate` allows all APIs on the connection, `shut_gate` only SASL.
 
-    `session_over`: it was not renewed in time.
+    `session_over` is called when the client has not re-authenticated in time.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Authentication:
     ) -> None:
         logins = ctx.services.logins
         if logins is None:
-            raise InvariantBroken("a listener with SASL without anything to check logins with")
+            raise InvariantBroken("a SASL listener has no login services")
         self._ctx = ctx
         self._logins = logins
         self._settings = settings
@@ -64,21 +64,21 @@ class Authentication:
         self._checking: Pending[Outcome] | None = None
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
-        self._session_ms = 0  # of the session, in ms from when it was proven; 0: it does not end
+        self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
-        self.raw_tokens = False  # SaslHandshake v0: what follows are tokens without a header
+        self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
         self.dialogue = Dialogue(
             {name: self._exchange_factory(name) for name in settings.mechanisms}, settings.token_bytes_max
         )
 
     @property
     def proven(self) -> bool:
-        """Whether it is known who is there; also while the session is over and not yet renewed."""
+        """Whether the client has authenticated. Stays true after the session expires."""
         return self.dialogue.user is not None
 
     @property
     def delay_ms(self) -> int:
-        """How long a refusal waits."""
+        """The delay before a failure is reported."""
         return self._settings.failure_delay_ms
 
     def handshake(self, mechanism: str, version: int) -> bool:
@@ -86,7 +86,7 @@ class Authentication:
         if self.proven:
             now_ms = self._ctx.clock.monotonic_ms()
             if version == 0 or now_ms < self._renewable_from_ms:
-                raise OutOfTurn("SaslHandshake came again too soon")
+                raise OutOfTurn("SaslHandshake was repeated too soon")
             self._renewable_from_ms = now_ms + REAUTH_LEAST_MS
             self._shut_gate()
         chosen = self.dialogue.handshake(mechanism)
@@ -95,12 +95,12 @@ class Authentication:
 
     @property
     def by_token(self) -> bool:
-        """Whether a delegation token proved who is there."""
+        """Whether the client authenticated with a delegation token."""
         return self.dialogue.by_token
 
     def step(self, token: bytes) -> Outcome | Pending[Outcome]:
-        """What a token comes to. Raises OutOfTurn."""
-        # Who is in already is not kept from renewing it by others at the same address.
+        """Process one SASL token from the client. Raises if none is expected."""
+        # Failures of other clients at the same address do not block re-authentication.
         waits = self.dialogue.state is State.TOKENS and not self.proven
         if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
             self.dialogue.state = State.FAILED
@@ -147,24 +147,24 @@ class Authentication:
         return answer, lifetime_ms
 
     def _refusal_reason(self) -> str:
-        """Why who is proven may not come in; empty when he may."""
+        """Why a client with valid credentials is rejected anyway; empty if it is not."""
         expires_ms = self.dialogue.expires_ms
-        if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # the client may take its time
-            return "what proved it is over"
-        return "" if audited.login_allowed(self._ctx) else "the broker cannot keep its audit log"
+        if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
+            return "the token has expired"
+        return "" if audited.login_allowed(self._ctx) else "the broker cannot write its audit log"
 
     def _lifetime_ms(self) -> int:
-        """No session outlives what proved it."""
+        """The session lifetime, capped at the expiry of the token."""
         allowed_ms = self._settings.reauth_max_ms[self.dialogue.mechanism]
         if self.dialogue.expires_ms is None:
             return allowed_ms
-        left_ms = max(1, self.dialogue.expires_ms - self._ctx.clock.wall_ms())  # 0 would be a session without an end
+        left_ms = max(1, self.dialogue.expires_ms - self._ctx.clock.wall_ms())  # 0 would mean unlimited
         return min(allowed_ms, left_ms) if allowed_ms else left_ms
 
     def bounded(self, wait_ms: int) -> int:
-        """How long a request that asks for `wait_ms` may wait: half of what is left of the session at most.
+        """Cap a request's wait time at half of the remaining session lifetime.
 
-        Clients begin to renew it when a tenth is left, and hear of that only when they have the answers before.
+        Clients re-authenticate when a tenth is left, but cannot finish until they have all earlier responses.
         """
         if not self._session_ms:
             return wait_ms
@@ -172,11 +172,11 @@ class Authentication:
         return min(wait_ms, max(0, left_ms // 2))
 
     def later(self, then: Callable[[], None]) -> None:
-        """Call `then` after the delay of a refusal."""
+        """Call `then` after the failed-authentication delay."""
         self._ctx.services.loop.call_later(self.delay_ms / 1000, then)
 
     def close(self) -> None:
-        """The connection is gone: no session ends any more, and none begins."""
+        """Cancel the session timer and any running check: the connection has closed."""
         self._cancel_expiry()
         if self._checking is not None:
             self._checking.abandon()

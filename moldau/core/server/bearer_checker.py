@@ -1,13 +1,8 @@
-"""Checks tokens of OAUTHBEARER beside the loop: keeps the keys fresh, and verifies signatures on a thread.
+"""Validates OAUTHBEARER tokens off the event loop, and keeps the signing keys (JWKS) up to date.
 
-    check(token) --thread--> good or refused
-                    |unknown key, and newer ones may be there
-                    v
-                 waits for the next fetch, then once more
-
-A signature takes from a quarter of a millisecond (RS256) to two (ES512): too long for the loop when many come at once.
-Fetching has a thread of its own, so that a slow key server holds up nobody whose key we have. Never here: what makes a
-token good (`moldau.security.signatures`, which is loaded only where tokens are signed).
+A signature check takes from 0.25 ms (RS256) to 2 ms (ES512), too long for the loop when many arrive at once, so it runs
+in a thread. A token with an unknown key id waits for the next key fetch and is checked once more. Keys are fetched in a
+second thread, so a slow key server does not delay tokens whose key is known.
 """
 
 from __future__ import annotations
@@ -20,6 +15,7 @@ from typing import Any
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.extras import install_command
 from moldau.core.base.pending import Pending
 from moldau.core.base.workers import Worker
 from moldau.core.server.bearer_config import BearerSettings
@@ -31,14 +27,14 @@ from moldau.security.oauthbearer import Bearer
 
 log = logging.getLogger("moldau.server")
 
-WAITING_MAX = 1000  # tokens that are being checked at once, or wait for a key; they come from people nobody knows yet
+WAITING_MAX = 1000  # limit on tokens being checked or waiting for a key; their senders are unauthenticated
 SIGNATURES = "moldau.security.signatures"
 
 Outcome = Bearer | TokenRefused
 
 
 class BearerChecker:
-    """One listener's. `workers`: one for signatures, one for fetching. Raises ConfigError without python-jose."""
+    """For one listener. `workers`: one for signatures, one for key fetches. Raises ConfigError without python-jose."""
 
     def __init__(self, settings: BearerSettings, clock: Clock, workers: tuple[Worker, Worker]) -> None:
         self._settings = settings
@@ -52,16 +48,16 @@ class BearerChecker:
         self._waiting: list[Callable[[], None]] = []  # tokens whose key may come with the next fetch
 
     def check(self, token: str) -> Pending[Outcome]:
-        """Whom a token speaks for, or why it is worth nothing."""
+        """The token's subject, or the reason why it is rejected."""
         answer: Pending[Outcome] = Pending()
         if self._checking >= WAITING_MAX:
-            answer.complete(TokenRefused("too many others are being checked"))
+            answer.complete(TokenRefused("too many tokens are being checked"))
             return answer
         self._submit(token, answer, again=True)
         return answer
 
     def tick(self, _now_ms: int) -> None:
-        """Fetch the keys when they are due. To be called now and then, and once before the first token."""
+        """Fetch the keys if they are due. Call periodically, and once before the first token."""
         if self._settings.unsigned or not self._times.begin(self._clock.monotonic_ms()):
             return
         config = self._settings.config
@@ -76,14 +72,14 @@ class BearerChecker:
         def verified(bearer: Any, error: Any) -> None:
             self._checking -= 1
             if isinstance(error, UnknownKey) and keys is not self._keys:
-                self._submit(token, answer, again=again)  # others came meanwhile: they cost no fetch
+                self._submit(token, answer, again=again)  # new keys arrived meanwhile: retry without a fetch
             else:
                 self._verified(token, answer, again, bearer, error)
 
         self._checks.submit(partial(self._verify, token, keys, self._clock.wall_ms()), verified)
 
     def _verify(self, token: str, keys: Any, now_ms: int) -> Bearer:
-        """On a thread."""
+        """Runs in a thread."""
         if self._signatures is None:
             return bearer_of(parse(token, unsigned=True).claims, self._settings.wanted, now_ms, unsigned=True)
         bearer: Bearer = self._signatures.verify(token, keys, self._settings.wanted, now_ms)
@@ -100,17 +96,17 @@ class BearerChecker:
         if not isinstance(error, TokenRefused):
             log.error("a token could not be checked: %s", type(error).__name__)
             error = TokenRefused("it could not be checked")
-        log.info("a token is refused: %s", error)
+        log.info("rejected an OAUTHBEARER token: %s", error)
         answer.complete(error)
 
     def _may_wait(self) -> bool:
-        """Whether newer keys may come, and there is room to wait for them."""
+        """Whether a fetch may bring new keys and the wait list has room."""
         return len(self._waiting) < WAITING_MAX and self._times.unknown_key(self._clock.monotonic_ms())
 
     # -- keys
 
     def _fetch(self, url: str, timeout_ms: int) -> Any:
-        """On a thread."""
+        """Runs in a thread."""
         return _signatures().keys_from(fetch(url, timeout_ms, self._settings.ca_path))
 
     def _fetched(self, keys: Any, error: BaseException | None) -> None:
@@ -120,18 +116,18 @@ class BearerChecker:
             self._times.succeeded(now_ms)
         else:
             self._times.failed(now_ms)
-            left = "the old ones go on" if self._keys else "no token can be checked"
-            log.warning("no keys from %s: %s; %s", self._settings.config.keys_url, error, left)
+            left = "still using the previous keys" if self._keys else "no token can be checked"
+            log.warning("cannot fetch the signing keys from %s: %s; %s", self._settings.config.keys_url, error, left)
         waiting, self._waiting = self._waiting, []
         for submit in waiting:
             submit()
 
 
 def _signatures() -> Any:
-    """The module that needs python-jose. Raises ConfigError where that is missing."""
+    """Import the module that needs python-jose. Raises ConfigError if that is missing."""
     try:
         return import_module(SIGNATURES)
     except ImportError as error:
         raise ConfigError(
-            f"OAUTHBEARER needs {error.name or 'python-jose'}, which is not installed: pip install 'moldau[security]'"
+            f"OAUTHBEARER needs {error.name or 'python-jose'}, which is not installed: {install_command('security')}"
         ) from None

@@ -1,9 +1,9 @@
-"""The options of OAUTHBEARER, and what they come to for one listener. Names are Kafka's.
+"""OAUTHBEARER settings, under Kafka's names, and their effective values for one listener.
 
     sasl.oauthbearer.jwks.endpoint.url=https://login.example.org/keys       or file:///etc/moldau/keys.json
 
-Tokens without a signature are taken only where `sasl.server.callback.handler.class` names Kafka's class for them: for
-development, since everybody can write such a token.
+Unsigned tokens are accepted only if `sasl.server.callback.handler.class` names Kafka's class for them. Anyone can forge
+such a token, so this is for development only.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _CA_KIND = "ssl.truststore.type"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BearerConfig:
-    """What holds for every listener with OAUTHBEARER that has nothing of its own."""
+    """Defaults for all OAUTHBEARER listeners."""
 
     keys_url: str = option(
         URL,
@@ -68,7 +68,7 @@ class BearerConfig:
     audiences: tuple[str, ...] = option(
         "sasl.oauthbearer.expected.audience",
         (),
-        doc="Tokens must contain one of these audiences (aud). If empty, tokens that contain an audience are refused.",
+        doc="Tokens must contain one of these audiences (aud). If empty, tokens that contain an audience are rejected.",
     )
     clock_skew_s: int = option(
         "sasl.oauthbearer.clock.skew.seconds",
@@ -94,8 +94,7 @@ class BearerConfig:
 
 @dataclass(frozen=True, slots=True)
 class BearerSettings:
-    """What one listener asks of tokens. `unsigned`: that they have no signature. `ca_path`: a PEM file of those who
-    vouch for the key server; empty for the system's."""
+    """One listener's token requirements. `ca_path`: PEM file of CAs for the key server; empty for the system's."""
 
     config: BearerConfig
     wanted: Wanted
@@ -104,7 +103,7 @@ class BearerSettings:
 
 
 def bearer_settings(value: Callable[[str], str | None], jaas: str | None, listener: str) -> BearerSettings:
-    """What a listener's settings come to; `value` finds the most particular text of a key. Raises ConfigError."""
+    """A listener's effective settings. `value` looks up a key's most specific value. Raises ConfigError."""
     given = {row.field: row.parse(text) for key, row in table(BearerConfig).items() if (text := value(key)) is not None}
     config = BearerConfig(**given)  # type: ignore[arg-type]  # each text was parsed to its field's type
     unsigned = config.handler == UNSIGNED_HANDLER
@@ -115,25 +114,23 @@ def bearer_settings(value: Callable[[str], str | None], jaas: str | None, listen
 
 
 def rows() -> dict[str, Option]:
-    """The options that a listener may have for itself."""
+    """The options that can be overridden per listener."""
     return dict(table(BearerConfig))
 
 
 def _check_url(url: str, listener: str) -> None:
     if not url:
         raise ConfigError(
-            f"listener {listener} has OAUTHBEARER, but nobody gave {URL} (for development, {HANDLER}="
-            f"{UNSIGNED_HANDLER} takes tokens without a signature)"
+            f"listener {listener} has OAUTHBEARER enabled, but {URL} is not set (for development, "
+            f"{HANDLER}={UNSIGNED_HANDLER} accepts unsigned tokens)"
         )
-    from urllib.parse import urlsplit  # a start without OAUTHBEARER does not wait for it
+    from urllib.parse import urlsplit  # keeps startup fast without OAUTHBEARER
 
     parts = urlsplit(url)
     if parts.scheme == "file" and parts.path and parts.netloc in ("", "localhost"):
         return
     if parts.scheme != "https" or not parts.hostname or parts.username is not None:
-        raise ConfigError(
-            f"{URL} of listener {listener} has to be https://HOST/PATH or file:///PATH, without a password"
-        )
+        raise ConfigError(f"{URL} of listener {listener} must be https://HOST/PATH or file:///PATH, without a password")
 
 
 def _ca_path(jaas: str) -> str:
@@ -142,5 +139,5 @@ def _ca_path(jaas: str) -> str:
         raise ConfigError(f"the JAAS configuration for OAUTHBEARER names {module.name}, not {_LOGIN_MODULE}")
     path = module.options.get(_CA, "")
     if path and module.options.get(_CA_KIND, "JKS").upper() != "PEM":
-        raise ConfigError(f"{_CA} of the JAAS configuration for OAUTHBEARER has to be a PEM file: {_CA_KIND}=PEM")
+        raise ConfigError(f"{_CA} of the JAAS configuration for OAUTHBEARER must be a PEM file: {_CA_KIND}=PEM")
     return path

@@ -1,7 +1,7 @@
-"""The composition root: builds one broker out of its parts, starts it, stops it.
+"""Builds a broker or controller node from its parts, starts it and stops it.
 
-Order of a start: directories and their logs, metadata (which registers this broker and raises the leader epochs),
-the hosted partitions, the coordinators over theirs, and only then the listeners. A stop goes the other way.
+Startup order: log directories, metadata (which registers the broker and bumps the leader epochs), partitions,
+coordinators, and only then the listeners. Shutdown runs in reverse.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ from moldau.core.server import kafka_keys
 from moldau.core.server.admission import Admissions
 from moldau.core.server.answer_cache import AnswerCache
 from moldau.core.server.auditing.auditor import auditor_where_asked
-from moldau.core.server.authorizing.deciding import authorizer_of, go_straight_where_asked, guard_where_asked
+from moldau.core.server.authorizing.guards import authorizer_of, guard
+from moldau.core.server.authorizing.topic_guards import go_straight
 from moldau.core.server.cleaner_process import CleanerProcess
 from moldau.core.server.cluster_config import inter_broker_listener, own_host
 from moldau.core.server.config import BROKER, CONTROLLER, WILDCARDS, Endpoint, metrics_endpoint, protocol_number
@@ -83,18 +84,18 @@ T = TypeVar("T")
 DRAIN_STEP_S = 0.01
 COLD_READ_THREADS = 2
 HOUSEKEEPING_MS = 5000
-NO_CONTROLLER_MS = 1000  # a stop waits for an election that long, not for a controller that will not come
+NO_CONTROLLER_MS = 1000  # how long a shutdown waits while no active controller is known
 HAND_OVER_LOOK_MS = 50
 
 
 class Broker:
-    """One broker of a cluster, on the running loop."""
+    """One node of a cluster, on the running event loop."""
 
     def __init__(self, configs: Configs, *, files: Files | None = None, clock: Clock | None = None) -> None:
         self.configs = configs
         self.endpoints: list[Endpoint] = []
         self.failed = asyncio.Event()
-        self.failure = "the log directory of the metadata is offline, or every one"  # why `failed` is set
+        self.failure = "the metadata log directory or all log directories are offline"  # why `failed` is set
         self._files = files or OsFiles()
         if isinstance(self._files, OsFiles):
             self._files.reserve_descriptors(configs.broker.reserved_descriptors)
@@ -109,14 +110,14 @@ class Broker:
         self._random: Callable[[int], bytes] = os.urandom
         logins = logins_between_nodes(configs.given, configs.broker, configs.cluster)
         self._links = NodeLinks(self._loop, f"node-{configs.broker.node_id}", logins)
-        self._controllers: Connections | None = None  # by which brokers and controllers reach this node's controller
+        self._controllers: Connections | None = None  # connections of the controller listeners
         self._ticker: Ticker | None = None
-        self._stored: ClusterImage | None = None  # the metadata as it is stored, until it is known to be committed
-        self.joining = False  # the start waits for other nodes
-        self._holds_back = False  # the metadata is still coming: what it says now may be over already
+        self._stored: ClusterImage | None = None  # the metadata on disk, until it is known to be committed
+        self.joining = False  # startup is waiting for other nodes
+        self._holds_back = False  # catching up with the metadata: images may be stale and are not applied
 
     async def start(self) -> None:
-        """Recover, lead, listen. Raises ConfigError, StorageError; what was opened is given back."""
+        """Recover the logs, join the cluster, open the listeners. Cleans up on ConfigError and StorageError."""
         try:
             await self._start()
         except BaseException:
@@ -129,7 +130,7 @@ class Broker:
             self.joining = False
 
     def _give_back(self) -> None:
-        """Let go of threads, files and the directory's lock."""
+        """Release threads, files and directory locks."""
         self._links.close()
         self._recoder.close()
         for worker in self._workers:
@@ -193,10 +194,10 @@ class Broker:
             await self._join()
         self.directories.go_on_moving()
 
-    # -- the three ways to start: alone, as a broker of several, as a controller only
+    # -- startup: as a single node, as a broker in a cluster, or as a controller only
 
     def _leads_alone(self) -> bool:
-        """Whether this node's controller is the only voter, and its broker need not ask anybody."""
+        """Whether this node has both roles and is the only voter."""
         roles = set(self.configs.broker.process_roles)
         return roles == {BROKER, CONTROLLER} and self.controller.quorum.voters.ids == (self.configs.broker.node_id,)
 
@@ -216,13 +217,13 @@ class Broker:
         self.member.life.resume(self.controller.broker_epoch, introduction)
 
     async def _join(self) -> None:
-        """Take part in the quorum, then have the active controller register this node's broker."""
+        """Join the metadata quorum, then register with the active controller."""
         if self.configs.broker.authorizer_class_name:
             self._stored = self.controller.writer.stored()
         self._assemble()
         await self._listen_to_controllers()
         await self._open_monitoring()
-        self._holds_back = BROKER in self.configs.broker.process_roles  # a controller has nothing to hold back
+        self._holds_back = BROKER in self.configs.broker.process_roles  # a controller-only node has no partitions
         self._start_ticking()
         self.joining = True
         self.controller.take_part()
@@ -236,8 +237,8 @@ class Broker:
             await asyncio.wait_for(settled(life.registered), timeout_ms / 1000)
         except TimeoutError:
             raise ConfigError(
-                f"no controller registered this broker in {timeout_ms} ms "
-                "(initial.broker.registration.timeout.ms): the log says why"
+                f"this broker could not register with a controller in {timeout_ms} ms "
+                "(initial.broker.registration.timeout.ms): see the log for the cause"
             ) from None
         await settled(life.caught_up)
         self._holds_back = False
@@ -248,7 +249,7 @@ class Broker:
         await settled(life.unfenced)
 
     def _look_at_partitions(self) -> None:
-        """The metadata is there: what lies here and does not belong here is set aside."""
+        """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
         self.directories.set_strays_aside(partial(self.replicas.belongs, self.controller.image))
         warn_of_homeless(self.controller.image, self.configs.broker.node_id)
         given = self.configs.given.get(eligible.MINIMUM)
@@ -262,7 +263,7 @@ class Broker:
 
     def _start_ticking(self) -> None:
         status_log = StatusLog(self.configs.broker.status_log_interval_ms, self._status)
-        # Each by itself: one that fails must not keep the others from their time.
+        # Separate callbacks, so that one that fails does not block the others.
         ticks: list[Callable[[int], None]] = [self._connections.tick, self.replicas.tick, self.groups.tick]
         ticks += [self.transactions.tick, self._links.tick]
         self._cleaner_process = CleanerProcess(self._loop)
@@ -327,7 +328,7 @@ class Broker:
         self._loop.call_later(ms / 1000, call)
 
     def _quorum_failed(self, why: str) -> None:
-        log.critical("the metadata quorum cannot go on here: %s", why)
+        log.critical("this node cannot continue in the metadata quorum: %s", why)
         self.failure = why
         self.failed.set()
 
@@ -350,10 +351,11 @@ class Broker:
         return Registration(config.node_id, self._random(16), endpoints, features.SUPPORTED, online, rack, cordoned)
 
     def _assemble(self) -> None:
-        """Everything behind the listeners."""
+        """Build the request-handling services."""
         table = self.table = Table()
         config = self.configs.broker
-        guard_where_asked(config, table)
+        if config.authorizer_class_name:
+            guard(table)
         self.logins = Logins(self.configs, self.controller, self._clock, self._random, self._worker)
         services = self._services = Services(
             config=self.live.current.broker,
@@ -382,7 +384,8 @@ class Broker:
         services.to_controller = self.member.channel("forwarding")
         services.controller_table = self.member.table
         forward(table)
-        go_straight_where_asked(config, table)
+        if config.authorizer_class_name:
+            go_straight(table)
         quotas = ClientQuotas(self.configs.quotas)
         self._cold_reads = self._worker("cold-reads", COLD_READ_THREADS)
         self._connections = Connections(services, table, self._cold_reads, quotas)
@@ -393,7 +396,7 @@ class Broker:
         self.monitoring = Monitoring(services, self._connections, lambda: self._opened)
         services.trial = self._try
         self.tls = Tls(self._loop, self._clock, self.configs.tls_limits, self.configs.tls)
-        self.tls.take(self.live.current.tls)  # what was altered before this start
+        self.tls.take(self.live.current.tls)  # apply dynamic settings stored before this start
         self.monitoring.watch_tls(self.tls)
         if CONTROLLER in config.process_roles:
             self.member.answer_itself(services)
@@ -406,7 +409,7 @@ class Broker:
             await self._open(endpoint, self._connections, shared=True)
 
     async def _listen_to_controllers(self) -> None:
-        """Open the listeners by which brokers and other controllers reach this one."""
+        """Open the controller listeners."""
         config = self.configs.broker
         if self._services is None or CONTROLLER not in config.process_roles:
             return
@@ -433,7 +436,7 @@ class Broker:
             self._controllers.stop_listening()
 
     def _pace_connections(self) -> None:
-        """A disk fell behind, or caught up: who writes faster than it does is slowed down, not refused."""
+        """While a disk lags, turn off request pipelining: producers are slowed down instead of rejected."""
         self._connections.serialize_requests(any(directory.writer.behind for directory in self._opened))
 
     def _session_maker(self, endpoint: Endpoint) -> SessionMaker:
@@ -456,32 +459,32 @@ class Broker:
     # -- running
 
     def time_moved(self) -> None:
-        """The clock jumped (in a test): what is due by now happens now, not at the next tick."""
+        """Run due timers now. For tests that advance the clock."""
         if self._ticker is not None:
             self._ticker.hurry()
 
     def reload(self) -> None:
-        """Take files anew that may be replaced while we run: keys and certificates."""
+        """Reload the TLS keys and certificates."""
         if self._services is not None:
             self.tls.renew()
 
     def _settings_changed(self, configs: Configs) -> None:
-        """What may change while we run: who holds a config is given the new one."""
+        """Pass dynamically changed settings to the components that keep a config."""
         for directory in self._opened:
             directory.reconfigure(configs.directory)
         self.groups.reconfigure(configs.groups)
         cordoned = self.directories.cordon(configs.broker.cordoned_log_dirs)
         if self.controller.writer.active:
-            self._soon(lambda: self.controller.cordon_directories(cordoned).then(_said("cordoned")))
+            self._soon(lambda: self.controller.cordon_directories(cordoned).then(_warn_on_failure("cordoned")))
         self.member.life.cordoned = cordoned
         self.member.life.hurry()
-        if self._services is not None:  # so we listen
+        if self._services is not None:  # the services are built
             for services in filter(None, (self._services, self.member.services)):
                 services.config = configs.broker
             self.tls.take(configs.tls)
 
     def _try(self, settings: Mapping[str, str]) -> str | None:
-        """What keeps this broker from serving with other settings; None if nothing does."""
+        """Why this broker could not run with `settings`; None if it could."""
         try:
             return self.tls.problem(configs_from(settings).tls)
         except ConfigError as error:
@@ -489,7 +492,7 @@ class Broker:
 
     def _image_changed(self, image: ClusterImage, before: ClusterImage) -> None:
         knows_rights = self._stored is not None and image.offset >= self._stored.offset
-        if self._services is not None and (image.acls is not before.acls or knows_rights):  # also without a broker
+        if self._services is not None and (image.acls is not before.acls or knows_rights):  # also on a controller
             for services in filter(None, (self._services, self.member.services)):
                 services.authorizer = authorizer_of(self.configs.broker, self._image_of_rights(image))
         if self._holds_back:
@@ -502,9 +505,9 @@ class Broker:
         self.replicas.apply(image, before)
 
     def _image_of_rights(self, image: ClusterImage) -> ClusterImage:
-        """Whose entries count: those that are stored, until what is committed has come so far.
+        """The image whose ACLs apply: the one on disk, until the committed one has caught up with it.
 
-        Controllers listen before they know what is committed. Without entries everybody might be let in.
+        Controllers listen before they know what is committed, and without ACLs they might allow everything.
         """
         if self._stored is not None and image.offset >= self._stored.offset:
             self._stored = None
@@ -524,15 +527,17 @@ class Broker:
             self.transactions.on_partition_lost(partition.index)
 
     def _directory_lost(self, directory: LogDirectory) -> None:
-        """The others go on, unless the metadata was there or none is left."""
+        """Continue with the other directories, unless this one held the metadata or was the last."""
         left = self.directories.online
         if directory is self.directories.metadata or not left:
             self.failed.set()
             return
-        log.error("going on with %s", ", ".join(each.path for each in left))
+        log.error("continuing with the log directories %s", ", ".join(each.path for each in left))
         self.member.life.offline.append(directory.id)
         if self.controller.writer.active:
-            self._soon(lambda: self.controller.keep_directories(self.directories.online_ids).then(_said("kept")))
+            self._soon(
+                lambda: self.controller.keep_directories(self.directories.online_ids).then(_warn_on_failure("online"))
+            )
         else:
             self.member.life.hurry()
 
@@ -562,7 +567,7 @@ class Broker:
         return home is not None and home.reserve.given_up
 
     def state(self) -> dict[str, object]:
-        """What a bug report needs that no client can ask for; see `state.py`."""
+        """Diagnostics for a bug report that the Kafka protocol does not expose."""
         return process_state(self.configs, self.directories, self._loop)
 
     def _status(self) -> Status:
@@ -572,7 +577,7 @@ class Broker:
     # -- stopping
 
     def _shut_down(self, keep: bool) -> Pending[bool]:
-        """Flush every directory; True when all that still serve are clean."""
+        """Flush every directory. True if all online ones shut down cleanly."""
         closing: Pending[bool] = Pending()
         flushing = [each for each in self.directories.opened if not each.offline or each is self.directories.metadata]
         outcomes: list[bool] = []
@@ -587,29 +592,29 @@ class Broker:
         return closing
 
     async def _hand_over(self, allowed_ms: int) -> None:
-        """Have other brokers lead what is led here, as far as there are others."""
+        """Controlled shutdown: move this broker's leaderships to other brokers, if there are any."""
         life = self.member.life
         if self.configs.cluster.controlled_shutdown_enable:
             life.leave()
             released = asyncio.ensure_future(settled(life.released))
             left_ms = allowed_ms
             while not released.done() and left_ms > 0:
-                if not self.member.knows_controller:  # nobody may come any more: the other nodes stop, too
+                if not self.member.knows_controller:  # the other nodes may be stopping too
                     left_ms = min(left_ms, NO_CONTROLLER_MS)
                 await asyncio.wait([released], timeout=HAND_OVER_LOOK_MS / 1000)
                 left_ms -= HAND_OVER_LOOK_MS
             if not released.done():
                 released.cancel()
-                log.warning("no controller released this broker: it stops without")
+                log.warning("controlled shutdown timed out: stopping without the controller's confirmation")
         life.stop()
         if len(self.controller.quorum.voters.ids) > 1:
-            self.controller.quorum.resign()  # the other voters need not find out that this one has gone
+            self.controller.quorum.resign()  # so that the other voters need not wait for a timeout
 
     async def stop(self, *, keep: bool = True) -> bool:
-        """Drain, flush, let go; True if everything is on the disk and the clean marker is written.
+        """Drain, flush and close. True if everything is on disk and the clean shutdown marker is written.
 
-        Who does not take its answers has half of the time: the other half is the disk's. Without `keep` the data is
-        about to be removed, and no time is spent on a next start.
+        Draining gets half of the shutdown timeout, the disk the other half. `keep=False` means that the data is about
+        to be removed, so no time is spent on preparing the next start.
         """
         allowed_ms = self.configs.broker.shutdown_timeout_ms
         deadline_ms = self._clock.monotonic_ms() + allowed_ms
@@ -628,7 +633,7 @@ class Broker:
             await asyncio.sleep(DRAIN_STEP_S)
         if self.auditor is not None:
             left_s = max(0, deadline_ms - self._clock.monotonic_ms()) / 2000
-            with contextlib.suppress(TimeoutError):  # the log has said already that it cannot be written
+            with contextlib.suppress(TimeoutError):  # the write failure is already logged
                 await asyncio.wait_for(settled(self.auditor.close()), left_s)
         self.replicas.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self._connections.close()
@@ -641,29 +646,31 @@ class Broker:
         try:
             clean = await asyncio.wait_for(settled(self._shut_down(keep)), left_s)
         except TimeoutError:
-            log.error("the flush did not end in time: the next start will check the logs")
-            return False  # a disk that hangs would hold the workers, and their threads do not outlive us anyway
+            log.error("the flush did not finish in time: the next start will recover the logs")
+            return False  # a hung disk would block closing the workers; their threads end with the process
         await self._recoder.ended()
         self._give_back()
         return clean
 
 
-def _said(what: str) -> Callable[[object], None]:
-    """Say when the metadata could not be told of directories; heartbeats tell it again."""
+def _warn_on_failure(what: str) -> Callable[[object], None]:
+    """A callback that logs a failed update of log directories. Heartbeats repeat the update."""
 
     def outcome(answer: object) -> None:
         if isinstance(answer, Refusal):
-            log.warning("log directories could not be %s in the metadata: %s", what, answer.message or answer.code.name)
+            log.warning(
+                "cannot record the %s log directories in the metadata: %s", what, answer.message or answer.code.name
+            )
 
     return outcome
 
 
 async def settled(pending: Pending[T]) -> T:
-    """Wait for a pending answer in a coroutine."""
+    """Await a `Pending`."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
     def tell(value: T) -> None:
-        if not future.done():  # who waited may have given up
+        if not future.done():  # the waiter may have been cancelled
             future.set_result(value)
 
     pending.then(tell)

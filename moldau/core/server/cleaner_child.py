@@ -1,8 +1,7 @@
-"""The process that cleans logs: `python -m moldau.core.server.cleaner_child`, started by the broker.
+"""Main module of the log cleaner's child process, which the broker starts with `python -m`.
 
-Jobs come in on standard input, reports go out on standard output, a line each (`core.log.cleaning.job`). It yields
-to everything else on the machine and ends with its input, or when its broker is gone. Lives here: the process only;
-what it does is `core.log.cleaning.round`. It must be there in a moment, so nothing is imported that it can do without.
+Reads jobs from stdin and writes reports to stdout, one per line. Runs at low priority and exits when stdin closes or
+the broker dies. It must start quickly, so keep its imports minimal.
 """
 
 from __future__ import annotations
@@ -28,21 +27,20 @@ PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 
 
 def main() -> None:
-    """Until the input ends."""
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_IGN)  # Ctrl-C and service managers mean the broker, which then ends us
+        signal.signal(number, signal.SIG_IGN)  # these are meant for the broker, which then stops this process
     os.nice(NICE)
     if sys.platform == "linux":
-        # A broker that was killed must not leave somebody behind who writes into its directories.
+        # A killed broker must not leave a process behind that writes to its directories.
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     with contextlib.suppress(BrokenPipeError):
         serve(sys.stdin.buffer, sys.stdout.buffer, parent)
-    os._exit(0)  # the table of keys need not be taken apart
+    os._exit(0)  # skip freeing the offset map
 
 
 def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:
-    """Do the jobs, one after the other. Raises BrokenPipeError when nobody listens any more."""
+    """Run the jobs in order. Raises BrokenPipeError if the broker is gone."""
     files, clock = OsFiles(), SystemClock()
     for line in jobs:
         try:

@@ -1,32 +1,27 @@
-"""The child process that compacts logs, as the broker sees it: started for the first job, ended when it is idle.
-
-Lives here: the process and its pipes. What a job and its reports mean is decided in `core.log.cleaning.manager`.
-"""
+"""Manages the log cleaner's child process: starts it for the first job and stops it when it is idle."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import subprocess
 import sys
 from collections.abc import Callable
-from pathlib import Path
 
-import moldau
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.cleaning.job import Failed, Job, Report, RoundDone, decode_report, encode_job
+from moldau.core.server.recoder import child_environment
 
 IDLE_S = 30.0  # a process without a job is ended after this time, which frees its memory
 EXIT_POLL_S = 0.005
-EXIT_POLLS_MAX = 400  # for `wait_ended`: a disk that hangs may hold a killed process
+EXIT_POLLS_MAX = 400  # a hung disk can keep a killed process alive
 COMMAND = (sys.executable, "-m", "moldau.core.server.cleaner_child")
 
 OnReport = Callable[[Report], None]
 
 
 class CleanerProcess:
-    """A `Child` of the cleaner: one process, made anew whenever the last one is gone. Everything runs on the loop."""
+    """Runs cleaner jobs in one child process, restarted on demand. All methods run on the event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, command: tuple[str, ...] = COMMAND) -> None:
         self._loop = loop
@@ -41,7 +36,6 @@ class CleanerProcess:
 
     @property
     def pid(self) -> int | None:
-        """The process's id, while there is one."""
         return self._process.popen.pid if self._process is not None else None
 
     def clean(self, job: Job, on_report: OnReport) -> None:
@@ -61,7 +55,7 @@ class CleanerProcess:
         self._kill()
 
     async def wait_ended(self) -> None:
-        """After `stop`: wait for the end of the last process, for two seconds at most."""
+        """After `stop`: wait up to two seconds for the process to exit."""
         for _ in range(EXIT_POLLS_MAX):
             if not self._ending and self._starting is None:
                 return
@@ -94,7 +88,7 @@ class CleanerProcess:
         self._report(report)
 
     def _ended(self, process: _Process) -> None:
-        """Its output has ended: so has the process, or it is about to."""
+        """The process closed its stdout: poll until it has exited."""
         self._ending.add(process)
         code = process.popen.poll()
         if code is None:
@@ -104,7 +98,7 @@ class CleanerProcess:
         process.close()
         if process is self._process:
             self._process = None
-            self._report(Failed(f"the cleaner process ended with {code}", corrupt=False))
+            self._report(Failed(f"the cleaner process exited with code {code}", corrupt=False))
 
     def _report(self, report: Report) -> None:
         on_report = self._on_report
@@ -125,10 +119,10 @@ class CleanerProcess:
 
 
 class _Process(asyncio.Protocol):
-    """The process and its two pipes; lines come in as they are complete.
+    """The child process and its two pipes; delivers complete lines.
 
-    Not the loop's own subprocesses: uvloop copies the whole broker for one (45 ms and more for 800 MB), where this
-    way of starting takes 3 ms, whatever the broker's size.
+    Uses `subprocess`, not the loop: uvloop forks the whole broker (45 ms or more at 800 MB), while this takes 3 ms at
+    any size.
     """
 
     def __init__(
@@ -143,10 +137,11 @@ class _Process(asyncio.Protocol):
         self._rest = b""
         self._stdin: asyncio.WriteTransport | None = None
         self._stdout: asyncio.ReadTransport | None = None
-        self.popen = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=_environment())
+        environment = {**child_environment(), "PYTHONHASHSEED": "random"}  # record keys are told apart by hashes
+        self.popen = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
 
     async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Take the pipes to the loop. Raises OSError."""
+        """Attach the pipes to the loop. Raises OSError."""
         try:
             self._stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, self.popen.stdin)
             self._stdout, _ = await loop.connect_read_pipe(lambda: self, self.popen.stdout)
@@ -163,12 +158,10 @@ class _Process(asyncio.Protocol):
         self._on_end(self)
 
     def send(self, line: bytes) -> None:
-        """Send it a job."""
         if self._stdin is not None:
             self._stdin.write(line)
 
     def close(self) -> None:
-        """Close the pipes."""
         for transport in (self._stdin, self._stdout):
             if transport is not None:
                 transport.close()
@@ -176,10 +169,3 @@ class _Process(asyncio.Protocol):
             if pipe is not None:
                 with contextlib.suppress(OSError):
                     pipe.close()
-
-
-def _environment() -> dict[str, str]:
-    """Ours, with the way to this very package, and random hashes: keys are told apart by them."""
-    home = str(Path(moldau.__file__).parent.parent)
-    path = os.environ.get("PYTHONPATH")
-    return {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{path}" if path else home, "PYTHONHASHSEED": "random"}

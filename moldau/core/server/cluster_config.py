@@ -1,8 +1,7 @@
-"""What a node is told about the other nodes of its cluster: roles, controllers, and the listeners that nodes use among
-themselves. Names, defaults and checks are Kafka's.
+"""Cluster settings of a node: roles, controllers and inter-node listeners, with Kafka's names, defaults and checks.
 
-A node on its own needs none of it. Where settings name other nodes, Kafka's rules for a cluster hold: a node that
-nobody could reach must not start.
+A single node needs none of them. Once the settings name other nodes, Kafka's rules apply, so that an unreachable node
+fails at startup.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
 
 class Voter(NamedTuple):
-    """A controller as `controller.quorum.voters` names it."""
+    """One entry of `controller.quorum.voters`."""
 
     id: int
     host: str
@@ -30,7 +29,7 @@ class Voter(NamedTuple):
 
 
 def parse_address(key: str, text: str) -> tuple[str, int]:
-    """HOST:PORT. Raises ConfigError."""
+    """Parse HOST:PORT. Raises ConfigError."""
     match = _ADDRESS.fullmatch(text)
     if match is None or int(match[3]) > 65535:
         raise ConfigError(f"Invalid value {text} for configuration {key}: expected HOST:PORT")
@@ -38,7 +37,7 @@ def parse_address(key: str, text: str) -> tuple[str, int]:
 
 
 def parse_voters(texts: Sequence[str]) -> tuple[Voter, ...]:
-    """ID@HOST:PORT, several times. Raises ConfigError."""
+    """Parse ID@HOST:PORT entries. Raises ConfigError."""
     found: dict[int, Voter] = {}
     for text in texts:
         id, at, address = text.partition("@")
@@ -89,7 +88,7 @@ class ClusterConfig:
 
 
 def needs_others(config: BrokerConfig) -> bool:
-    """Whether settings name other nodes, so that this node cannot do by itself."""
+    """Whether the settings make this node depend on other nodes."""
     return (
         set(config.process_roles) != {BROKER, CONTROLLER}
         or len(config.quorum_voters) > 1
@@ -98,10 +97,10 @@ def needs_others(config: BrokerConfig) -> bool:
 
 
 def founds_quorum(config: BrokerConfig) -> bool:
-    """Whether a new directory of this node begins a quorum with this node as its one voter."""
+    """Whether formatting this node creates a new quorum with it as the only voter."""
     servers = [parse_address(BOOTSTRAP, text) for text in config.quorum_bootstrap_servers]
     ports = {endpoint.port for endpoint in config.controller_endpoints()}
-    # A port at which this node's controller does not listen is another node's, and so is a host that is not this one.
+    # A bootstrap server is another node if its port is not one of our controller ports, or its host is not local.
     elsewhere = any(
         (bool(ports) and 0 not in ports and port not in ports) or not _is_here(host, config) for host, port in servers
     )
@@ -110,11 +109,11 @@ def founds_quorum(config: BrokerConfig) -> bool:
 
 
 def _is_here(host: str, config: BrokerConfig) -> bool:
-    """Whether a host that settings name is this machine."""
+    """Whether `host` is this machine."""
     names = {each.host for each in (*config.controller_endpoints(), *config.advertised_endpoints())}
     names |= {"localhost", "127.0.0.1", "::1", socket.gethostname(), socket.getfqdn()}
     if host in names or host.partition(".")[0] == socket.gethostname().partition(".")[0]:
-        return True  # also while nobody can resolve the name yet
+        return True  # even if the name does not resolve yet
     try:
         (family, _, _, _, address), *_ = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
         with socket.socket(family, socket.SOCK_STREAM) as probe:
@@ -125,27 +124,27 @@ def _is_here(host: str, config: BrokerConfig) -> bool:
 
 
 def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
-    """The name of the listener that other brokers use. Raises ConfigError where there is no such listener."""
+    """The name of the listener that other brokers connect to."""
     if config.inter_broker_listener_name:
         return config.inter_broker_listener_name.upper()
     name = cluster.security_inter_broker_protocol
     listeners = [endpoint.name for endpoint in config.endpoints()]
-    # A node on its own may start without one: brokers that join it later use its first listener.
+    # A single node may lack that listener: brokers that join later use its first one.
     return name if name in listeners or needs_others(config) or not listeners else listeners[0]
 
 
 def own_host(config: BrokerConfig) -> str:
-    """The host that other nodes are told where a listener is on every address, and nothing is advertised."""
+    """The host to advertise for a wildcard listener that has no advertised address."""
     return socket.getfqdn() if needs_others(config) else "localhost"
 
 
 def controller_listener(config: BrokerConfig) -> str:
-    """The name of the listener at which controllers are reached; "" where none is named."""
+    """The name of the listener used to reach controllers; "" if none is configured."""
     return config.controller_listener_names[0].upper() if config.controller_listener_names else ""
 
 
 def advertised_controllers(config: BrokerConfig) -> list[Endpoint]:
-    """Where this node's controller tells others to reach it, as Kafka decides it.
+    """The advertised endpoints of this node's controller, chosen as in Kafka.
 
     In this order: advertised.listeners, the host that controller.quorum.voters has for this node, the listener itself.
     """
@@ -165,7 +164,7 @@ def advertised_controllers(config: BrokerConfig) -> list[Endpoint]:
 
 
 def check(config: BrokerConfig, cluster: ClusterConfig) -> None:
-    """Raises ConfigError for what each value allows, but not together."""
+    """Raises ConfigError for an invalid combination of settings."""
     voters = [voter.id for voter in parse_voters(config.quorum_voters)]
     for text in config.quorum_bootstrap_servers:
         parse_address(BOOTSTRAP, text)
@@ -178,8 +177,8 @@ def check(config: BrokerConfig, cluster: ClusterConfig) -> None:
         return
     if not voters and not config.quorum_bootstrap_servers:
         raise ConfigError(
-            f"process.roles is {','.join(config.process_roles)}: {BOOTSTRAP} or {VOTERS} must say where the "
-            "controllers are"
+            f"process.roles is {','.join(config.process_roles)}: set {BOOTSTRAP} or {VOTERS} to the addresses of the "
+            "controllers"
         )
     if not config.controller_listener_names:
         raise ConfigError(

@@ -1,7 +1,4 @@
-"""The options of a broker as a whole. Topic defaults live in `core.log.config`, groups' in `core.coordinators`.
-
-Names are Kafka's; what only we have is named `moldau.*`.
-"""
+"""General broker settings and listener parsing. Names are Kafka's; Moldau's own begin with `moldau.`."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 DEFAULT_LISTENER = "PLAINTEXT://127.0.0.1:9092"
 WILDCARDS = ("", "0.0.0.0", "::")  # hosts of a listener on every address
 SSL, SASL_PLAINTEXT, SASL_SSL = "SSL", "SASL_PLAINTEXT", "SASL_SSL"
-_PROTOCOLS = (PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL)  # at the places of Kafka's numbers
+_PROTOCOLS = (PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL)  # indexed by Kafka's protocol id
 _OWN_NAMES = tuple(f"{name}:{name}" for name in _PROTOCOLS)
 
 
@@ -35,25 +32,25 @@ class Endpoint(NamedTuple):
 
 
 def super_users_in(text: str) -> frozenset[str]:
-    """The principals that `super.users` names."""
+    """Parse the principals in `super.users`."""
     return frozenset(user.strip() for user in text.split(";") if user.strip())
 
 
 def super_users_doubt(text: str) -> str | None:
-    """Users who are allowed, but hardly exist: the setting would be without effect, and nobody could say why."""
+    """A warning for a `super.users` entry that is valid but probably a mistake, and would silently match nobody."""
     for user in sorted(super_users_in(text)):
         if user[0] in "\"'":
-            return f"the quotes belong to the name {user}: leave them out"
+            return f"the quotes are part of the name {user}: remove them"
         if ",User:" in user.replace(" ", ""):
-            return f"{user} is one user: several are separated by semicolons"
+            return f"{user} is read as one user: separate users with semicolons"
         if ":" in user and not user.startswith("User:"):
-            return f"{user} is nobody: who logs in has the type User, as in User:{user.partition(':')[2]}"
+            return f"{user} matches no client: principals have the type User, as in User:{user.partition(':')[2]}"
     return None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerConfig:
-    """What one broker process is told at its start."""
+    """The general settings of one node."""
 
     node_id: int = option("node.id", 1, at_least=0, at_most=INT_MAX, doc="The id of this node in its cluster.")
     process_roles: tuple[str, ...] = option(
@@ -74,8 +71,9 @@ class BrokerConfig:
     format_marker_dir: str = option(
         "moldau.auto.format.marker.dir",
         "",
-        doc="A directory on another disk than the data, in which a node creates the file node-ID at its first start. "
-        "While that exists, the node does not format an empty data directory: its disk is lost or not mounted.",
+        doc="A directory on a different disk than the data, in which a node creates the file node-ID at its "
+        "first start. While that file exists, the node does not format an empty data directory, because its "
+        "disk must be lost or not mounted.",
     )
     listeners: tuple[str, ...] = option(
         "listeners", (DEFAULT_LISTENER,), doc="The addresses to listen on, as NAME://HOST:PORT."
@@ -83,15 +81,15 @@ class BrokerConfig:
     shared_listeners: tuple[str, ...] = option(
         "moldau.shared.listeners",
         (),
-        doc="Further addresses of the listeners, as NAME://HOST:PORT, on which several brokers of this machine listen "
-        "together. moldau serve --brokers sets them.",
+        doc="Additional listener addresses, as NAME://HOST:PORT, that several brokers on this machine share. "
+        "moldau serve --brokers sets them.",
     )
     advertised_listeners: tuple[str, ...] = option(
         "advertised.listeners",
         (),
         nullable=True,
-        doc="The addresses that clients connect to, as NAME://HOST:PORT. If empty, each client is told the address that"
-        " it connected to.",
+        doc="The addresses that clients connect to, as NAME://HOST:PORT. If empty, the broker advertises the "
+        "address that the client connected to.",
     )
     controller_listener_names: tuple[str, ...] = option(
         "controller.listener.names",
@@ -114,7 +112,7 @@ class BrokerConfig:
     quorum_voters: tuple[str, ...] = option(
         "controller.quorum.voters",
         (),
-        doc="The controllers, as ID@HOST:PORT, where their number is fixed. If empty, the metadata log names them.",
+        doc="The controllers of a static quorum, as ID@HOST:PORT. If empty, they are read from the metadata log.",
     )
     quorum_bootstrap_servers: tuple[str, ...] = option(
         "controller.quorum.bootstrap.servers",
@@ -208,8 +206,8 @@ class BrokerConfig:
         -1,
         at_least=-1,
         at_most=INT_MAX,
-        doc="The number of file descriptors that segments leave to connections, at most half of the process's limit. "
-        "-1: a sixteenth of that limit, at most 4096.",
+        doc="The number of file descriptors reserved for connections, at most half of the process limit. -1: a "
+        "sixteenth of that limit, at most 4096.",
     )
     connections_per_second: int = option(
         "max.connection.creation.rate",
@@ -246,7 +244,7 @@ class BrokerConfig:
         "moldau.recoder.bytes.max",
         64 * MIB,
         at_least=MIB,
-        doc="The maximum number of bytes of batches that wait for these processes. Further batches are refused with "
+        doc="The maximum number of bytes of batches that wait for these processes. Further batches are rejected with "
         "REQUEST_TIMED_OUT.",
     )
     receive_budget_bytes: int = option(
@@ -259,22 +257,20 @@ class BrokerConfig:
         "moldau.send.budget.bytes",
         256 * MIB,
         at_least=MIB,
-        doc="The maximum memory for responses that wait or that clients have not read. Above it the connection that "
-        "holds the most is closed.",
+        doc="The maximum memory for pending and unsent responses. Above it the connection that holds the most is "
+        "closed.",
     )
     pipeline_max_answers: int = option(
         "moldau.pipeline.max.answers",
         1000,
         at_least=1,
-        doc="The broker stops reading from a connection while more than this many of its responses wait behind an "
-        "earlier one.",
+        doc="The broker stops reading from a connection while more than this many of its responses are queued.",
     )
     pipeline_max_bytes: int = option(
         "moldau.pipeline.max.bytes",
         MIB,
         at_least=KIB,
-        doc="The broker stops reading from a connection while more than this many bytes of its responses wait behind an"
-        " earlier one.",
+        doc="The broker stops reading from a connection while more than this many bytes of its responses are queued.",
     )
     frame_stall_timeout_ms: int = option(
         "moldau.frame.stall.timeout.ms",
@@ -301,14 +297,13 @@ class BrokerConfig:
     console_listener: str = option(
         "moldau.console.listener",
         "",
-        doc="HOST:PORT of the web console, which runs as a process of its own beside the broker. If empty, there is "
-        "none. An address that other machines reach needs a listener with SASL.",
+        doc="HOST:PORT of the web console, which runs as a child process of the broker. If empty, it is not "
+        "started. An address that other machines can reach requires a SASL listener.",
     )
     console_config: str = option(
         "moldau.console.config",
         "",
-        doc="A properties file with settings of clients for the console's connections, such as "
-        "ssl.truststore.location.",
+        doc="A properties file with client settings for the console's connections, such as ssl.truststore.location.",
     )
     metrics_principal: str = option(
         "moldau.metrics.principal",
@@ -359,7 +354,7 @@ class BrokerConfig:
     )
 
     def endpoints(self) -> list[Endpoint]:
-        """The listeners for clients and other brokers. Raises ConfigError for one that cannot be, or is not served."""
+        """The listeners for clients and other brokers. Raises ConfigError for an invalid one."""
         if BROKER not in self.process_roles:
             return []
         found = self.client_listeners()
@@ -373,12 +368,12 @@ class BrokerConfig:
         return found
 
     def client_listeners(self) -> list[Endpoint]:
-        """What `listeners` has beside the controllers' ones."""
+        """The entries of `listeners` that are not controller listeners."""
         given = _endpoints("listeners", self.listeners)
         return [endpoint for endpoint in given if endpoint.name not in self._controller_names]
 
     def controller_endpoints(self) -> list[Endpoint]:
-        """The listeners for controllers and brokers that connect to this controller. Raises ConfigError."""
+        """The controller listeners of this node. Raises ConfigError."""
         given = {endpoint.name: endpoint for endpoint in _endpoints("listeners", self.listeners)}
         names = [name.upper() for name in self.controller_listener_names]
         found = [given[name] for name in dict.fromkeys(names) if name in given]
@@ -389,15 +384,15 @@ class BrokerConfig:
     def protocol(self, listener: str) -> str:
         """The security protocol of a listener, by its name. Raises ConfigError."""
         found = self._protocols().get(listener)
-        if found is None:  # a slip of the pen must not open a door
+        if found is None:  # a typo must not result in an unsecured listener
             raise ConfigError(
                 f"No security protocol is defined for listener {listener}: "
-                f"say {listener}:PROTOCOL in listener.security.protocol.map, with one of {', '.join(_PROTOCOLS)}"
+                f"add {listener}:PROTOCOL to listener.security.protocol.map, with one of {', '.join(_PROTOCOLS)}"
             )
         return found
 
     def shared_endpoints(self) -> list[Endpoint]:
-        """Where this broker listens together with others. Raises ConfigError."""
+        """The addresses shared with other brokers on this machine. Raises ConfigError."""
         known = {endpoint.name for endpoint in self.endpoints()}
         shared = _endpoints("moldau.shared.listeners", self.shared_listeners)
         for endpoint in shared:
@@ -406,11 +401,11 @@ class BrokerConfig:
         return shared
 
     def advertised_endpoints(self) -> list[Endpoint]:
-        """What `advertised.listeners` says, for clients and controllers."""
+        """All entries of `advertised.listeners`, including those of controllers."""
         return _endpoints("advertised.listeners", self.advertised_listeners)
 
     def advertised(self) -> dict[str, Endpoint]:
-        """Advertised addresses by listener name; a missing name is advertised as the client reached it."""
+        """Advertised addresses by listener name. Other listeners advertise the address the client connected to."""
         known = {endpoint.name for endpoint in self.endpoints()}
         advertised: dict[str, Endpoint] = {}
         for endpoint in self.advertised_endpoints():
@@ -426,7 +421,7 @@ class BrokerConfig:
         return advertised
 
     def check(self) -> None:
-        """Raises ConfigError for what each value allows, but not together."""
+        """Raises ConfigError for an invalid combination of settings."""
         self.advertised()
         self.shared_endpoints()
         problem = cordon_problem(self.cordoned_log_dirs, self.log_dirs)
@@ -447,7 +442,7 @@ class BrokerConfig:
         found = {name: name for name in _PROTOCOLS}
         names = {*self._controller_names, *(text.partition(":")[0].upper() for text in self.listeners)}
         if self.listener_security_protocol_map == _OWN_NAMES and names.isdisjoint(_PROTOCOLS[1:]):
-            found |= dict.fromkeys(self._controller_names, PLAINTEXT)  # as Kafka does while nobody asks for more
+            found |= dict.fromkeys(self._controller_names, PLAINTEXT)  # as in Kafka, if no listener is secured
         for pair in self.listener_security_protocol_map:
             name, colon, protocol = pair.partition(":")
             if not colon or protocol.strip().upper() not in _PROTOCOLS:
@@ -472,12 +467,12 @@ def cordon_problem(cordoned: Sequence[str], log_dirs: Sequence[str]) -> str | No
 
 
 def protocol_number(protocol: str) -> int:
-    """Kafka's number of a security protocol."""
+    """Kafka's id of a security protocol."""
     return _PROTOCOLS.index(protocol)
 
 
 def metrics_endpoint(config: BrokerConfig) -> Endpoint | None:
-    """Where metrics are served; None for nowhere. Raises ConfigError."""
+    """The metrics listener, if there is one. Raises ConfigError."""
     text = config.metrics_listener
     return _endpoint("moldau.metrics.listener", text if "://" in text else f"HTTP://{text}") if text else None
 
@@ -487,7 +482,7 @@ def _endpoints(key: str, texts: tuple[str, ...]) -> list[Endpoint]:
     for text in texts:
         endpoint = _endpoint(key, text)
         if any(other.name == endpoint.name for other in found):
-            raise ConfigError(f"Invalid value {','.join(texts)} for configuration {key}: {endpoint.name} stands twice")
+            raise ConfigError(f"Invalid value {','.join(texts)} for configuration {key}: {endpoint.name} occurs twice")
         found.append(endpoint)
     if not found and key == "listeners":
         raise ConfigError("Invalid value for configuration listeners: at least one listener is needed")

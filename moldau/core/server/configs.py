@@ -1,7 +1,4 @@
-"""All option tables of a broker as one: which keys there are, and what their texts make.
-
-Each layer has its own table; this is where they come together. `settings.py` says where texts come from.
-"""
+"""Combines the option tables of all layers into the complete configuration of a node."""
 
 from __future__ import annotations
 
@@ -13,9 +10,11 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option, parse, table
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.transaction.config import TransactionConfig
-from moldau.core.log.broker_config import CleanerConfig, broker_rows, topic_defaults
+from moldau.core.log.broker_config import BROKER_KEYS, CleanerConfig, broker_rows, topic_defaults
 from moldau.core.log.config import DirectoryConfig, LogConfig
+from moldau.core.metadata.configs import topic_options
 from moldau.core.metadata.controller_config import ControllerConfig
+from moldau.core.metadata.resource_configs import client_metrics_options, group_options
 from moldau.core.quorum.driver import QuorumConfig
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.server import cluster_config
@@ -52,7 +51,7 @@ _TABLES: tuple[type[Any], ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Configs:
-    """What one broker process is configured to be. `given`: the texts somebody set, by key."""
+    """The parsed configuration of one node. `given`: the explicitly set values, as strings."""
 
     broker: BrokerConfig
     directory: DirectoryConfig
@@ -61,9 +60,9 @@ class Configs:
     transactions: TransactionConfig
     quorum: QuorumConfig
     replication: ReplicationConfig
-    topics: LogConfig  # the defaults of topics that set nothing of their own
+    topics: LogConfig  # topic defaults
     given: Mapping[str, str]
-    sasl: Mapping[str, SaslSettings]  # of the listeners that ask for it, by name
+    sasl: Mapping[str, SaslSettings]  # by listener name
     quotas: QuotaConfig
     tls: Mapping[str, TlsSettings]
     tls_limits: TlsLimits
@@ -75,7 +74,7 @@ class Configs:
 
 
 def options() -> dict[str, Option]:
-    """Every key a broker's settings may have. Topic defaults stand under their brokers' names."""
+    """Every broker setting. Topic defaults appear under their broker-level names."""
     rows: dict[str, Option] = {}
     for each in _TABLES:
         rows.update(table(each))
@@ -83,7 +82,7 @@ def options() -> dict[str, Option]:
 
 
 def configs_from(settings: Mapping[str, str]) -> Configs:
-    """The configs that `settings` make. Raises ConfigError for an impossible value or an unknown key."""
+    """Parse and validate `settings`. Raises ConfigError for an invalid value or an unknown key."""
     known = {**options(), **listener_options(settings)}
     for key, text in settings.items():
         if key not in known:
@@ -91,7 +90,7 @@ def configs_from(settings: Mapping[str, str]) -> Configs:
         known[key].parse(text)
     broker = _pick(BrokerConfig, settings)
     if not broker.log_dirs:
-        raise ConfigError("no log.dirs: say where the data lives (moldau serve --data-dir DIR)")
+        raise ConfigError("log.dirs is not set: specify a data directory (moldau serve --data-dir DIR)")
     broker.check()
     cluster = _pick(ClusterConfig, settings)
     cluster_config.check(broker, cluster)
@@ -134,11 +133,21 @@ def _pick(config: type[C], settings: Mapping[str, str]) -> C:
 
 
 def remarks(configs: Configs) -> list[str]:
-    """Sentences about what is taken otherwise than a file written for Apache Kafka may mean it."""
+    """Warnings about settings that are valid but unsafe."""
     found: list[str] = []
     for name, sasl in configs.sasl.items():
         if sasl.bearer is not None and sasl.bearer.unsigned:
             found.append(
-                f"listener {name} takes tokens without a signature, as everybody can write them: for development only"
+                f"listener {name} accepts unsigned tokens, which anyone can forge: use this for development only"
             )
     return found
+
+
+def belongs_to(key: str) -> str | None:
+    """A hint if `key` is a topic, group or client metrics setting, not a broker setting; otherwise None."""
+    if key in topic_options():
+        names = BROKER_KEYS.get(key)
+        return "a topic setting" + (f" (its broker default is {names[0][0]})" if names else "")
+    if key in group_options():
+        return "a group setting"
+    return "a client metrics setting" if key in client_metrics_options() else None

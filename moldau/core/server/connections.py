@@ -1,4 +1,4 @@
-"""All connections of a broker: who is let in, what they share, and who is ended for being silent."""
+"""The listeners and connections of a node: connection limits, shared buffers and budgets, idle timeouts."""
 
 from __future__ import annotations
 
@@ -27,45 +27,45 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 REFUSAL_LOG_INTERVAL_MS = 10_000
-EVERY_ADDRESS = ("", "::")  # also those of IPv4, as for Apache Kafka: a socket of Python's loops has one family
-# Every connection is looked at within so many ticks, so that ten thousand do not hold up the loop at once.
+EVERY_ADDRESS = ("", "::")  # bind both IPv4 and IPv6, as Kafka does; an asyncio socket has only one family
+# Timeout checks are spread over this many ticks, so that ten thousand connections do not stall the loop.
 TICKS_PER_SWEEP = 5
 CHECKED_PER_TICK_MIN = 250
 
 
 class Member(Protocol):
-    """What is asked of one connection (`session.Session`)."""
+    """What the connection manager needs from a session."""
 
     peer_host: str
     listener_name: str
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of its answers that wait in memory."""
+        """Bytes of its responses in memory."""
 
     @property
     def has_unsent_answers(self) -> bool:
-        """Answers were given that the peer has not taken."""
+        """Whether completed responses are still unsent."""
 
     def overdue(self, now_ms: int) -> str:
-        """Why it has to end; empty when it may stay."""
+        """Why it has timed out; empty if it has not."""
 
     def quiesce(self) -> None:
-        """Decide nothing more."""
+        """Stop processing requests."""
 
     def drop(self) -> None:
-        """End at once."""
+        """Abort the connection."""
 
     def close(self) -> None:
-        """End in order."""
+        """Close the connection gracefully."""
 
 
-# The protocol object of a new connection, and the listener's name it came by.
+# Creates the protocol object of a new connection, given the listener name.
 SessionMaker = Callable[["Connections", str], asyncio.BaseProtocol]
 
 
 class Connections:
-    """Shared by every session: buffers, budgets, limits, the table of endpoints."""
+    """The open connections and what they share: buffers, budgets, limits and the dispatch table."""
 
     __slots__ = (
         "_by_host",
@@ -102,7 +102,7 @@ class Connections:
         self.answers_max = config.pipeline_max_answers
         self.answer_bytes_max = config.pipeline_max_bytes
         self.now_ms = services.clock.monotonic_ms()
-        self.quiescing = False  # the broker stops: nothing more is decided
+        self.quiescing = False  # shutting down: no new requests are processed
         self._client_quotas = quotas
         self._sessions: set[Member] = set()
         self._by_host: dict[str, int] = {}
@@ -114,23 +114,23 @@ class Connections:
         self._unchecked: list[Member] = []
         self.accepted = 0
         self.refused = 0
-        self.requests = 0  # that came so far
+        self.requests = 0  # received so far
 
     @property
     def count(self) -> int:
         return len(self._sessions)
 
     def by_listener(self) -> dict[str, int]:
-        """How many are open, by the listener they came by; 0 where nobody did."""
+        """The number of open connections per listener, including zeros."""
         open_by = Counter(session.listener_name for session in self._sessions)
         return dict.fromkeys(self._listeners, 0) | open_by
 
     # -- listeners
 
     async def listen(self, endpoint: Endpoint, make_session: SessionMaker, *, shared: bool = False) -> int:
-        """Accept connections at `endpoint`; returns the port (the kernel's choice when 0 was asked).
+        """Accept connections at `endpoint`. Returns the port, which the kernel chooses if 0 was given.
 
-        `shared`: other processes of this user listen there, too, and the kernel gives each connection to one of them.
+        `shared`: use SO_REUSEPORT, so that the kernel spreads connections over several processes.
         """
         server = await self.services.loop.create_server(
             lambda: make_session(self, endpoint.name),
@@ -149,29 +149,34 @@ class Connections:
         return port
 
     def stop_listening(self) -> None:
-        """Take no new connections; those that are here go on."""
+        """Stop accepting connections; open ones continue."""
         for server in self._servers:
             server.close()
         self._servers.clear()
 
-    # -- members
+    # -- connections
 
     def admit(self, session: Member, descriptor: int = 0) -> bool:
-        """Let a new connection in, unless a limit is reached: of connections, or of descriptors (its own is given)."""
+        """Register a new connection, unless a connection limit is reached or file descriptors run low."""
         config = self.services.config
         host = session.peer_host
         from_host = self._by_host.get(host, 0)
         quotas = self.services.quotas
         if quotas is not None and not quotas.may_connect(host, self.services.clock.monotonic_ms()):
             self.refused += 1
-            self._log_refused(host, "its connection_creation_rate is reached")
+            self._log_refused(host, "its connection_creation_rate quota is exceeded")
             return False
         scarce = not descriptors.admits_connection(
             self._descriptor_limit, descriptor, len(self._sessions), config.reserved_descriptors
         )
         if scarce or len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
             self.refused += 1
-            self._log_refused(host, "few descriptors are left (see ulimit -n)" if scarce else "the limit is reached")
+            self._log_refused(
+                host,
+                "few file descriptors are left (see ulimit -n)"
+                if scarce
+                else "max.connections or max.connections.per.ip is reached",
+            )
             return False
         self.accepted += 1
         self._sessions.add(session)
@@ -179,23 +184,23 @@ class Connections:
         return True
 
     def connection_delay_ms(self) -> int:
-        """How long a connection that was let in is not to be read from, since too many came at once."""
+        """How long to mute a new connection to stay within `max.connection.creation.rate`."""
         limit = self.services.config.connections_per_second
         if limit == INT_MAX:
             return 0
         return self._client_quotas.connected(max(limit, 1), self.services.clock.monotonic_ms())
 
     def limit_clients(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
-        """Other quotas count from now on."""
+        """Apply new client quotas."""
         there = self._client_quotas.take_over(quotas)
         self.services.quotas = self._client_quotas if there else None
 
     def serialize_requests(self, wanted: bool) -> None:
-        """Whether a connection's next request waits for the answer to its last one, as Kafka's always do."""
+        """Whether a connection's next request waits for the previous response, as it always does in Kafka."""
         self.answers_max = 0 if wanted else self.services.config.pipeline_max_answers
 
     def remove(self, session: Member) -> None:
-        """A connection that was let in is gone."""
+        """Unregister a closed connection."""
         self._sessions.discard(session)
         left = self._by_host[session.peer_host] - 1
         if left:
@@ -206,30 +211,34 @@ class Connections:
     def _log_refused(self, host: str, why: str) -> None:
         if self.now_ms >= self._refusal_log_due_ms:
             self._refusal_log_due_ms = self.now_ms + REFUSAL_LOG_INTERVAL_MS
-            log.warning("refused a connection from %s: %d are open, %s", host, len(self._sessions), why)
+            log.warning("rejected a connection from %s: %d are open, %s", host, len(self._sessions), why)
 
     # -- memory
 
     def _budget_exceeded(self) -> None:
-        """Answers that nobody takes use up their budget: relieve it once this turn of the loop is over."""
+        """Unsent responses exceed the send budget: free memory after this loop iteration."""
         if not self._relieving:
             self._relieving = True
             self.services.loop.call_soon(self._relieve)
 
     def _relieve(self) -> None:
-        """End those who hold the most, so that all others are served on."""
+        """Drop the connections that hold the most memory, so that the others can continue."""
         self._relieving = False
         while self.send_budget.exceeded and self._sessions:
             session = max(self._sessions, key=_held_bytes)
             if not session.held_bytes:
                 break
-            log.warning("closing %s: %d bytes of answers wait for it", session.peer_host, session.held_bytes)
+            log.warning(
+                "closing %s: it holds %d bytes of responses, and moldau.send.budget.bytes is exceeded",
+                session.peer_host,
+                session.held_bytes,
+            )
             session.drop()
 
     # -- time
 
     def tick(self, now_ms: int) -> None:
-        """End connections whose half-sent request stalls, and those silent for too long."""
+        """Close stalled and idle connections."""
         self.now_ms = now_ms
         if self.send_budget.exceeded:
             self._budget_exceeded()
@@ -242,21 +251,19 @@ class Connections:
                 log.info("closing %s: %s", session.peer_host, why)
                 session.close()
 
-    # -- ends
+    # -- shutdown
 
     def quiesce(self) -> None:
-        """Read no more requests; what was decided is still answered."""
+        """Stop reading requests; those in progress still get their responses."""
         self.quiescing = True
         for session in self._sessions:
             session.quiesce()
 
     @property
     def has_unsent_answers(self) -> bool:
-        """Some peer has not taken its answers yet."""
         return any(session.has_unsent_answers for session in self._sessions)
 
     def close(self) -> None:
-        """End every connection."""
         for session in list(self._sessions):
             session.close()
 
@@ -266,7 +273,7 @@ def _held_bytes(session: Member) -> int:
 
 
 def cannot_listen(endpoint: Endpoint, error: OSError | UnicodeError) -> StorageError:
-    """What to tell who asked for an endpoint that cannot be opened."""
+    """The error to report for an endpoint that cannot be opened."""
     why = getattr(error, "strerror", None) or str(error)
     if getattr(error, "errno", None) == errno.EADDRINUSE:
         why = "another process listens there; stop it, or choose another port"
@@ -274,9 +281,9 @@ def cannot_listen(endpoint: Endpoint, error: OSError | UnicodeError) -> StorageE
 
 
 def _without_pacing(listener: socket.socket) -> None:
-    """Nothing is lost on the way to a client on this machine, so no rate has to be found out.
+    """Use Reno on loopback listeners, where nothing is lost and pacing only costs time.
 
-    Where the system's choice is BBR, its timers took a sixth of what consumers got. Connections do as their listener.
+    With BBR as the system default, its timers cost a sixth of consumer throughput. Connections inherit the setting.
     """
     host = str(listener.getsockname()[0])
     if hasattr(socket, "TCP_CONGESTION") and (host.startswith("127.") or host == "::1"):

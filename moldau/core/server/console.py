@@ -1,7 +1,6 @@
-"""The web console that `moldau.console.listener` asks for: a process of its own beside the broker, which it uses as any
-client does. It ends with the broker, and is started again if it dies.
+"""Runs the web console as a child process if `moldau.console.listener` is set, and restarts it if it dies.
 
-Never here: anything of a page (`moldau/console/`), which a broker does not import.
+The console is an ordinary client of the broker; the broker never imports it.
 """
 
 from __future__ import annotations
@@ -20,15 +19,15 @@ log = logging.getLogger("moldau.server")
 
 AGAIN_FIRST_S, AGAIN_MOST_S = 1.0, 60.0
 END_S = 5.0
-# Its own words have said why, and they will not change.
+# Exit codes after which a restart would not help. The console has printed the cause.
 LASTING = frozenset({1, 2})
 
-# A user's login goes first: the console is for people, who have rights of their own.
+# Prefer SASL listeners, so that each user of the console acts with their own permissions.
 _BEST_FIRST = ("SASL_PLAINTEXT", "SASL_SSL", "PLAINTEXT", "SSL")
 
 
 def command(config: BrokerConfig, endpoints: Sequence[Endpoint]) -> list[str]:
-    """What starts it, for a broker that listens at `endpoints`."""
+    """The console's command line, for a broker that listens at `endpoints`."""
     chosen = min(endpoints, key=lambda each: _BEST_FIRST.index(config.protocol(each.name)))
     protocol = config.protocol(chosen.name)
     if protocol.endswith("SSL"):  # its certificate has the advertised name
@@ -43,7 +42,7 @@ def command(config: BrokerConfig, endpoints: Sequence[Endpoint]) -> list[str]:
 
 
 class ConsoleProcess:
-    """Runs from `start` to `stop`. Without a listener for it both do nothing."""
+    """Runs the console from `start` to `stop`. Both do nothing unless a console listener is configured."""
 
     def __init__(self, config: BrokerConfig, endpoints: Sequence[Endpoint]) -> None:
         self._command = command(config, endpoints) if config.console_listener else []
@@ -51,12 +50,12 @@ class ConsoleProcess:
         self._process: asyncio.subprocess.Process | None = None
 
     def start(self) -> None:
-        """Does not wait until it serves."""
+        """Does not wait until the console is ready."""
         if self._command:
             self._task = asyncio.create_task(self._run())
 
     async def stop(self) -> None:
-        """End it, and wait for it."""
+        """Terminate the console and wait for it to exit."""
         if self._task is None:
             return
         self._task.cancel()
@@ -79,8 +78,8 @@ class ConsoleProcess:
             self._process = await asyncio.create_subprocess_exec(*self._command, stdin=asyncio.subprocess.DEVNULL)
             code = await self._process.wait()
             if code in LASTING:
-                log.error("the console ended with %d, and is not started again: its message says why", code)
+                log.error("the console exited with code %d and will not be restarted: see its error message", code)
                 return
-            log.error("the console ended with %d: starting it again in %.0f s", code, wait_s)
+            log.error("the console exited with code %d: restarting it in %.0f s", code, wait_s)
             await asyncio.sleep(wait_s)
             wait_s = min(2 * wait_s, AGAIN_MOST_S)

@@ -1,6 +1,6 @@
-"""What a handler may use: who asks, and the services of this broker.
+"""The context that handlers receive: the client's identity and the broker's services.
 
-One `Context` belongs to one connection; `client_id` changes with the request.
+There is one context per connection; `client_id` is updated for each request.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.server.peer import ANONYMOUS, Peer, Services
+from moldau.core.server.peer import Peer, Services
 from moldau.core.server.quotas import Client, ClientQuotas, MutationQuota, Who
 
 if TYPE_CHECKING:
@@ -21,14 +21,12 @@ if TYPE_CHECKING:
     from moldau.core.server.config import BrokerConfig
     from moldau.security.acl import Authorizer
 
-__all__ = ["ANONYMOUS", "Context", "Denial", "Services"]
+CLIENT_ID_MAX = 1000  # quotas track thousands of client ids, so their length is capped
 
-CLIENT_ID_MAX = 1000  # characters by which quotas tell clients apart: they remember thousands
-
-# What was not allowed: the operation, the kind of resource, its name.
+# A denied access: operation, resource type, resource name.
 Denial = tuple[int, int, str]
 
-# What an authorizer said of a principal: topics, by name or id, that it may write to.
+# Cached write permissions: the authorizer, the principal, and the allowed topics by name or id.
 Writable = tuple["Authorizer | None", str, set[str | bytes]]
 
 
@@ -52,23 +50,23 @@ class Context(Peer):
         super().__init__(services, listener_name, client_host)
         self.local_address = local
         self.client_software = ("", "")
-        self.authentication: Authentication | None = None  # of a listener with SASL
-        self.forwarded = False  # another broker hands on the request of somebody whom it let in
-        self.token_login = False  # of whom that is
-        self.denials: list[Denial] | None = None  # of the request that is being decided, where somebody wants to know
-        self.writable: Writable | None = None  # kept by the guard of Produce
-        self._client: Client | None = None  # as quotas know it; see `client`
-        self.on_closed: Callable[[], None] | None = None  # hears that the connection is gone
-        self.hang_up: Callable[[str], None] = _nobody  # closes the connection, and why; for errors nobody waits for
+        self.authentication: Authentication | None = None  # on SASL listeners
+        self.forwarded = False  # the request came in an Envelope from another broker
+        self.token_login = False  # the forwarded principal used a delegation token
+        self.denials: list[Denial] | None = None  # collected for the current request if denials are audited
+        self.writable: Writable | None = None  # maintained by the Produce guard
+        self._client: Client | None = None  # cache for `client`
+        self.on_closed: Callable[[], None] | None = None  # called when the connection closes
+        self.hang_up: Callable[[str], None] = _nobody  # closes the connection, given a reason
 
     @property
     def by_token(self) -> bool:
-        """Whether a delegation token proved who asks."""
+        """Whether the client authenticated with a delegation token."""
         return self.token_login or (self.authentication is not None and self.authentication.by_token)
 
     @property
     def at_controller(self) -> bool:
-        """Whether the request came to a controllers' listener."""
+        """Whether the request arrived on a controller listener."""
         return self.services.of_clients is not None
 
     @property
@@ -81,7 +79,6 @@ class Context(Peer):
 
     @property
     def config_view(self) -> ConfigView:
-        """What settings come to."""
         return self.services.config_view
 
     @property
@@ -94,11 +91,11 @@ class Context(Peer):
 
     @property
     def who(self) -> Who:
-        """Who asks, as quotas name clients."""
+        """The user name and client id, for quotas."""
         return self.principal.partition(":")[2], (self.client_id or "")[:CLIENT_ID_MAX]
 
     def client(self, quotas: ClientQuotas) -> Client:
-        """Who asks, with what counts for it: nearly always what was found for the request before."""
+        """This client's quota meters; nearly always reused from the previous request."""
         known = self._client
         if (
             known is None
@@ -110,14 +107,14 @@ class Context(Peer):
         return known
 
     def mutations(self, *, strict: bool) -> MutationQuota:
-        """What this request may make and delete; see `MutationQuota`."""
+        """The controller mutation quota for this request."""
         quotas = self.services.quotas
         if quotas is None:
             return MutationQuota(None, 0, 0, strict=strict)
         return quotas.mutations(self.who, self.clock.monotonic_ms(), strict=strict)
 
     def leader_of(self, topic: str, topic_id: bytes, index: int) -> tuple[int, int]:
-        """Who leads a partition, and its epoch, by the committed metadata; by the topic's name or else its id."""
+        """A partition's committed leader and leader epoch. The topic is given by name, or else by id."""
         image = self.services.controller.image
         found = image.topics_by_name.get(topic) or image.topics_by_id.get(topic_id)
         if found is None or not 0 <= index < len(found.partitions):
@@ -126,7 +123,7 @@ class Context(Peer):
         return state.leader, state.leader_epoch
 
     def nodes(self, leader: int) -> list[tuple[int, str, int, str | None]]:
-        """Where a leader is to be found, as (id, host, port, rack): nothing while there is none, or it is not here."""
+        """The leader as [(id, host, port, rack)]; empty if there is none or it lacks this client's listener."""
         address = self.address_of(leader)
         if address is None:
             return []
@@ -134,7 +131,7 @@ class Context(Peer):
         return [(leader, *address, self.config.broker_rack or None if broker is None else broker.rack)]
 
     def address_of(self, broker_id: int) -> tuple[str, int] | None:
-        """Where this client reaches a broker: at the listener by which it came here. None where there is no such."""
+        """A broker's address on the listener that this client uses; None if it has none."""
         if broker_id == self.services.config.node_id:
             return self.advertised_host()
         broker = self.image.brokers.get(broker_id)
@@ -142,22 +139,22 @@ class Context(Peer):
         return None if endpoint is None else (endpoint.host, endpoint.port)
 
     def live_nodes(self) -> list[tuple[int, str, int, str | None]]:
-        """Every broker that serves clients of this listener; at least this one."""
+        """The unfenced brokers that have this client's listener; at least this broker."""
         brokers = self.image.brokers
         serving = [node for id in sorted(brokers) if not brokers[id].fenced for node in self.nodes(id)]
         return serving or self.nodes(self.services.config.node_id)
 
     def why_not_here(self, topic: str, index: int) -> ErrorCode:
-        """The error for a partition that this broker does not lead: it is not there, or nobody or another leads it."""
+        """The error code for a partition that this broker does not lead."""
         known = self.services.replicas.by_name.get(topic)
         there = known is not None and 0 <= index < len(known)
         return ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def advertised_host(self) -> tuple[str, int]:
-        """Where this client is told to find this broker: the configured address, or the one it came by."""
+        """This broker's advertised address, or else the address that the client connected to."""
         endpoint = self.services.advertised.get(self.listener_name)
         return self.local_address if endpoint is None else (endpoint.host, endpoint.port)
 
 
 def _nobody(why: str) -> None:
-    """There is no connection."""
+    """For a context without a connection."""

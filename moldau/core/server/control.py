@@ -1,15 +1,12 @@
-"""The way from this machine's own commands into a running broker: a socket in the directory of the metadata.
+"""The control socket of a running broker, used by `moldau backup` and `moldau debug bundle`.
 
-`moldau backup` and `moldau debug bundle` use it. Who may read the directory's files may ask (the socket belongs to the
-broker's user, mode 0600); nothing can be changed by it. A line is a request, a line of JSON its answer:
+It is a Unix socket in the metadata log directory, with mode 0600, and cannot change any data. Each request is one line,
+each response one line of JSON:
 
-    cut         what all logs are at this instant (`core.log.cut`); their files stay until `release`, or the end of the
-                connection, or HOLD_S
-    changed     partitions whose files are not those of the cut any more
-    release
-    state       what a bug report needs of the process: threads, tasks, directories, settings without secrets
-
-Lives here: the socket and its requests. What a cut is stands in `core.log.cut`; who asks is `core.offline.running`.
+    cut         take a snapshot of all logs; their files are kept until `release`, disconnection or HOLD_S
+    changed     the partitions whose files no longer match the snapshot
+    release     let the files go
+    state       diagnostics: threads, tasks, directories, settings without secrets
 """
 
 from __future__ import annotations
@@ -36,13 +33,11 @@ log = logging.getLogger("moldau.server")
 CONNECTIONS_MAX = 4
 LINE_MAX = 1024
 HOLD_S = 600.0
-CHECKPOINT_S = 30.0  # a cut without one only makes the start from it longer
+CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer to start
 ADDRESS_MAX = 100  # bytes; the system's limit is 104 or 108
 
 
 class Control:
-    """Serves one broker's socket."""
-
     def __init__(
         self, directories: Callable[[], Sequence[LogDirectory]], state: Callable[[], Mapping[str, Any]]
     ) -> None:
@@ -54,24 +49,24 @@ class Control:
         self.hold_s = HOLD_S
 
     async def listen(self, directory: str) -> None:
-        """Serve in `directory`, which is locked by this process. A file system without sockets is no failure."""
+        """Listen in `directory`, which this process has locked. Only warns if the socket cannot be created."""
         path = f"{directory}/{CONTROL_FILE}"
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             with contextlib.suppress(FileNotFoundError):
-                os.unlink(path)  # of a broker that was killed
+                os.unlink(path)  # left by a broker that was killed
             with address_of(path) as address:
                 listener.bind(address)
-            os.chmod(path, 0o600)  # before anybody is listened to
+            os.chmod(path, 0o600)  # before listening
             self._server = await asyncio.start_unix_server(self._serve, sock=listener, limit=LINE_MAX)
         except OSError as error:
             listener.close()
-            log.warning("%s cannot be made, `moldau backup` needs a stopped broker: %s", path, error)
+            log.warning("cannot create %s, so `moldau backup` only works while the broker is stopped: %s", path, error)
             return
         self._path = path
 
     def close(self) -> None:
-        """Serve no more. Files that were held are let go."""
+        """Stop listening and release all held files."""
         if self._server is None:
             return
         self._server.close()
@@ -86,12 +81,12 @@ class Control:
         assert task is not None
         try:
             if len(self._tasks) >= CONNECTIONS_MAX:
-                await _answer(writer, {"error": f"{CONNECTIONS_MAX} others are connected: try again later"})
+                await _answer(writer, {"error": f"{CONNECTIONS_MAX} other clients are connected: try again later"})
                 return
             self._tasks.add(task)
             await self._talk(reader, writer)
         except (OSError, asyncio.CancelledError):
-            pass  # it went away, or the broker stops
+            pass  # the client disconnected, or the broker is stopping
         finally:
             self._tasks.discard(task)
             writer.close()
@@ -117,15 +112,15 @@ class Control:
                     elif request == "state":
                         await _answer(writer, self._state())
                     else:
-                        await _answer(writer, {"error": f"not a request now: {request!r}"})
+                        await _answer(writer, {"error": f"unexpected request: {request!r}"})
         except TimeoutError:
-            log.warning("a backup took more than %d s to take its files: they are no longer kept for it", self.hold_s)
+            log.warning("a backup took more than %d s to copy its files: they are no longer held for it", self.hold_s)
         finally:
             if hold is not None:
                 hold.release()
 
     async def _checkpoint(self) -> None:
-        """Have indexes and producers written first: a start from the cut scans little then."""
+        """Write indexes and producer snapshots first, so that a restored backup has little to recover."""
         loop = asyncio.get_running_loop()
         written: list[asyncio.Future[bool]] = []
         for directory in self._directories():
@@ -141,7 +136,7 @@ def _set(future: asyncio.Future[bool], saved: bool) -> None:
 
 
 async def _line(reader: asyncio.StreamReader) -> bytes:
-    """One line; nothing at the end, or for what is too long to be a request."""
+    """Read one line; empty at the end of input or if the line is too long."""
     try:
         return await reader.readline()
     except ValueError:
@@ -155,7 +150,7 @@ async def _answer(writer: asyncio.StreamWriter, answer: Any) -> None:
 
 @contextlib.contextmanager
 def address_of(path: str) -> Iterator[str]:
-    """The socket's address. It has to be short; Linux reaches a long path by a handle of its directory."""
+    """An address for the socket at `path`. Its length is limited, so a long path goes through /proc/self/fd."""
     if len(os.fsencode(path)) <= ADDRESS_MAX:
         yield path
         return

@@ -1,8 +1,8 @@
-"""Requests of this broker to the active controller, wherever it is: see `ControllerChannel`.
+"""Sends a broker's requests to the active controller, wherever it is.
 
-Where it is this very node, the handler of the API is called with the same message, without a socket. A request that
-finds no controller, or one that lost its office, is sent again until its time is up: the controller may have carried it
-out already, so it must do no harm twice. Kafka's own brokers send theirs again in the same way.
+If that is this node, the handler is called directly. If there is no active controller, or it responds with
+NOT_CONTROLLER, the request is retried until its timeout, as in Kafka. It may already have been applied, so requests
+must be idempotent.
 """
 
 from __future__ import annotations
@@ -21,26 +21,20 @@ FINAL = (LinkFailure.TIMED_OUT, LinkFailure.LOGIN, LinkFailure.UNSUPPORTED)
 
 
 class Here(Enum):
-    """The active controller is this very node."""
+    """The active controller is this node."""
 
     HERE = "here"
 
 
 class Controllers(NamedTuple):
-    """What a channel knows of the controllers.
-
-    `active`: where the active one is; None while nobody is known to lead. `handle` decides a request on this node.
-    """
+    """`active` locates the active controller (None if unknown); `handle` processes a request on this node."""
 
     active: Callable[[], Address | Here | None]
     handle: Callable[[Any], Any]
 
 
 class Channel:
-    """One purpose's way to the active controller; requests of one purpose are answered in order.
-
-    `later` calls something after so many milliseconds.
-    """
+    """A `ControllerChannel` for one purpose, whose responses arrive in order. `later` schedules a call in ms."""
 
     __slots__ = ("_clock", "_controllers", "_later", "_links", "_purpose")
 
@@ -59,7 +53,6 @@ class Channel:
         self._purpose = purpose
 
     def ask(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
-        """See `ControllerChannel`."""
         self._send(request, then, self._clock.monotonic_ms() + timeout_ms)
 
     def _send(self, request: Any, then: Callable[[Outcome], None], deadline_ms: int) -> None:

@@ -1,6 +1,6 @@
-"""This node's controller registers with the active one: where it listens, and which features it knows.
+"""Registers this node's controller, with its listeners and supported features, at the active controller.
 
-It does so whenever the metadata says nothing of this process. A node that is alone in its cluster needs it not.
+It does so whenever the metadata lacks this incarnation. A single-node cluster skips it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ AGAIN_MS = 1000
 
 
 class ControllerIntroduction:
-    """To hear of every image. `later` calls something after so many milliseconds."""
+    """`image_changed` must be called for every image. `later` schedules a call in ms."""
 
     def __init__(
         self,
@@ -34,7 +34,6 @@ class ControllerIntroduction:
         self._known = False
 
     def image_changed(self, image: ClusterImage, _before: ClusterImage) -> None:
-        """The metadata may say something else of this controller, or nothing."""
         found = image.kept.get(("controller", self._request.controller_id))
         self._known = found is not None and found.incarnation_id == self._request.incarnation_id
         self._introduce()
@@ -50,6 +49,6 @@ class ControllerIntroduction:
         self._later(AGAIN_MS if failed else WAIT_MS, self._again)
 
     def _again(self) -> None:
-        """The answer comes before the metadata does: that has its time first."""
+        """Retry if still needed. Delayed even after a success, because the metadata arrives after the response."""
         self._under_way = False
         self._introduce()

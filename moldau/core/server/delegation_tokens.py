@@ -1,7 +1,4 @@
-"""Delegation tokens of this broker: its terms, what SCRAM needs of a token, and the end of those that are over.
-
-Never here: what may be done with a token (`core.metadata.tokens`), or who may do it (handlers and guards).
-"""
+"""Delegation tokens on a broker: their settings, their SCRAM credentials, and the removal of expired ones."""
 
 from __future__ import annotations
 
@@ -29,7 +26,7 @@ CACHED_MAX = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenConfig:
-    """Without a secret key there are no tokens."""
+    """Delegation tokens are disabled without a secret key."""
 
     secret: str = option(
         "delegation.token.secret.key",
@@ -60,7 +57,7 @@ class TokenConfig:
 
 
 class DelegationTokens:
-    """What handlers ask for. `worker`: salting a secret takes milliseconds, and lets go of the interpreter's lock."""
+    """Token operations for handlers. `worker` derives credentials, which takes milliseconds and releases the GIL."""
 
     def __init__(
         self, config: TokenConfig, controller: Controller, clock: Clock, random: RandomBytes, worker: Worker
@@ -75,21 +72,20 @@ class DelegationTokens:
         self._due_ms = 0
 
     def create(self, wanted: NewToken) -> Pending[Token | Refusal]:
-        """Make a token."""
         return self._controller.decide(
             lambda _, now_ms: tokens.decide_creation(wanted, self.terms, now_ms, self._random)
         )
 
     def renew(self, secret: bytes, principal: str, period_ms: int) -> Pending[int | Refusal]:
-        """Have a token last longer; when it expires now."""
+        """Extend a token's lifetime; completes with its new expiry time."""
         return self._change(tokens.decide_renewal, secret, principal, period_ms)
 
     def expire(self, secret: bytes, principal: str, period_ms: int) -> Pending[int | Refusal]:
-        """Have a token expire after a while, or at once; when it does."""
+        """Expire a token now or after `period_ms`; completes with its new expiry time."""
         return self._change(tokens.decide_expiry, secret, principal, period_ms)
 
     def known(self, image: ClusterImage, token_id: str, mechanism: Mechanism) -> Known | Pending[Known]:
-        """What SCRAM compares with: the password of a token is its secret in base64."""
+        """A token's SCRAM credential. Its password is its HMAC in base64."""
         token = tokens.find(image, token_id, self._clock.wall_ms())
         if token is None or not token.owner.startswith(tokens.USER):
             return Known(None)
@@ -111,7 +107,7 @@ class DelegationTokens:
         return answer
 
     def tick(self, now_ms: int) -> None:
-        """Remove tokens that are over, now and then."""
+        """Remove expired tokens periodically."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._interval_ms
             image, wall_ms = self._controller.image, self._clock.wall_ms()
@@ -127,7 +123,7 @@ class DelegationTokens:
 
 
 def _credential(key: str, token_id: str, mechanism: Mechanism) -> Credential:
-    """On a thread."""
+    """Runs in a thread."""
     password = base64.b64encode(tokens.secret_of(key, token_id)).decode()
     salt = os.urandom(SALT_BYTES)
     return credential(mechanism, salted_password(mechanism, password, salt, ITERATIONS_MIN), salt, ITERATIONS_MIN)

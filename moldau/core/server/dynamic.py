@@ -1,7 +1,6 @@
-"""Settings of a broker that change while it runs: what may be altered, and the configs in force.
+"""Dynamic broker configuration: validates changes and applies committed ones.
 
-Whoever holds a config for longer than one request asks to be told (`LiveConfigs.on_change`). What a setting comes to
-is `core.metadata.config_view`'s, what an alteration does `core.metadata.altering`'s.
+A component that keeps a config for longer than one request subscribes to `on_change`.
 """
 
 from __future__ import annotations
@@ -17,8 +16,7 @@ from moldau.core.metadata.image import CLUSTER_DEFAULT, ClusterImage, ResourceTy
 from moldau.core.replication.throttle import RATES
 from moldau.core.server import kafka_keys
 from moldau.core.server.config import cordon_problem
-from moldau.core.server.configs import Configs, configs_from
-from moldau.core.server.misplaced import belongs_to
+from moldau.core.server.configs import Configs, belongs_to, configs_from
 from moldau.core.server.tls_config import LIVE, PREFIX
 
 log = logging.getLogger("moldau.server")
@@ -26,14 +24,14 @@ log = logging.getLogger("moldau.server")
 SHOWN_MAX = 100
 CORDONED = "cordoned.log.dirs"
 
-# Called with the configs that are in force from now on.
+# Called with the new configuration.
 Listener = Callable[[Configs], None]
-# Says why a broker with these settings, as text by key, could not serve.
+# Returns why the broker could not run with these settings, or None.
 Trial = Callable[[Mapping[str, str]], str | None]
 
 
 class LiveConfigs:
-    """The configs in force: those of the start, and what the metadata says over them."""
+    """The current configuration: the static settings, overridden by those in the metadata."""
 
     def __init__(self, static: Configs, view: ConfigView) -> None:
         self.current = static
@@ -42,7 +40,7 @@ class LiveConfigs:
         self._settings: Mapping[str, str] = static.given
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Take over what a newly committed image says of this broker."""
+        """Apply this broker's dynamic settings from a newly committed image."""
         settings = self._view.settings(image)
         if settings is self._settings:
             return
@@ -50,7 +48,7 @@ class LiveConfigs:
         try:
             configs = configs_from(settings)
         except ConfigError as error:
-            log.error("dynamic settings cannot be taken over together: %s", error)
+            log.error("cannot apply the dynamic settings: %s", error)
             return
         self.current = configs
         for listener in self.on_change:
@@ -64,7 +62,7 @@ def alteration_problem(
     node_id: int,
     log_dirs: Sequence[str] = (),
 ) -> Refusal | None:
-    """Why a broker's settings cannot be altered so, in Kafka's words; None if they can."""
+    """The error for an invalid change of broker settings, with Kafka's message; None if it is valid."""
     name = alteration.name
     if name != CLUSTER_DEFAULT:
         problem = node_problem(name, node_id)
@@ -90,7 +88,7 @@ def alteration_problem(
 
 
 def trial_problem(image: ClusterImage, alteration: Alteration, view: ConfigView, trial: Trial | None) -> Refusal | None:
-    """Why settings that are each right cannot be taken: a key or certificate that is none. Only those are tried."""
+    """Try out changed listener settings, to detect an unusable key or certificate."""
     if trial is None or not any(change.name.startswith(PREFIX) for change in alteration.changes):
         return None
     after = altered(image.config(ResourceType.BROKER, alteration.name), alteration, view.options)
@@ -101,7 +99,7 @@ def trial_problem(image: ClusterImage, alteration: Alteration, view: ConfigView,
 
 
 def node_problem(name: str, node_id: int) -> str | None:
-    """Why a resource name is not this node's id."""
+    """The error message if a resource name is not this node's id."""
     try:
         given = int(name)
     except ValueError:
@@ -114,14 +112,14 @@ def node_problem(name: str, node_id: int) -> str | None:
 
 
 def ignored(alteration: Alteration, options: Mapping[str, Option]) -> list[str]:
-    """Sentences about settings that are kept, but change nothing."""
+    """Warnings about changed settings that are stored but have no effect."""
     found: list[str] = []
     for key, op, text in alteration.changes:
         option = options.get(key)
         if op in (Op.DELETE, Op.SUBTRACT) or text is None or key in RATES:
             continue
         if option is not None:
-            found += [f"{key}: not acted on in this release"] * option.asks_in_vain(text)
+            found += [f"{key}: has no effect in this release"] * option.asks_in_vain(text)
         elif kafka_keys.is_kafkas(key):
             found.append(f"{key}: {kafka_keys.reason(key)}")
         else:
@@ -156,7 +154,7 @@ def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option]
 
 
 def _changeable(options: Mapping[str, Option], key: str) -> bool:
-    """Kafka keeps what nobody knows, so that plug-ins can be configured."""
+    """Unknown keys count as dynamic: Kafka stores them for plugins."""
     option = options.get(key)
     if option is not None:
         return option.update != READ_ONLY
@@ -164,5 +162,5 @@ def _changeable(options: Mapping[str, Option], key: str) -> bool:
 
 
 def _printable(key: str) -> str:
-    """A key as clients may send it, on one line of the log."""
+    """A client-supplied key, escaped and shortened for the log."""
     return repr(key)[1:-1][:SHOWN_MAX]

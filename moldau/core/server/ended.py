@@ -1,7 +1,7 @@
-"""Telling the active controller that a broker's process has ended, in that broker's name.
+"""Lets the supervisor fence a crashed broker at once, by sending a last heartbeat in its name.
 
-Apache Kafka's controller would wait for the end of the session. A supervised broker leaves a note for that case: its
-epoch, and where the controller is. Never here: who notices the end (`supervisor.py`).
+Apache Kafka's controller would otherwise wait for the session timeout. For this purpose each supervised broker keeps a
+note with the supervisor: its broker epoch and the address of the active controller.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ TIMEOUT_MS = 2000
 
 
 def note_of(epoch: int, controller: Address | None) -> str:
-    """One line; an empty one where nobody could be told."""
+    """The note, as one line; empty if the broker is not registered or no remote controller is known."""
     return "" if epoch < 0 or controller is None else json.dumps([epoch, *controller])
 
 
 def tell_of_end(settings: Mapping[str, str], note: str) -> None:
-    """Have the broker with these settings fenced. One attempt: its next process tells the controller too."""
+    """Ask the controller to fence this broker. One attempt is enough: the restarted broker asks too."""
     asyncio.run(_tell(settings, note))
 
 
@@ -45,6 +45,6 @@ async def _tell(settings: Mapping[str, str], note: str) -> None:
     links.close()
     if isinstance(outcome, LinkFailure) or outcome.error_code:
         why = outcome.value if isinstance(outcome, LinkFailure) else ErrorCode(outcome.error_code).name
-        log.info("the controller was not told that broker %d has ended: %s", node_id, why)
+        log.info("could not notify the controller that broker %d has exited: %s", node_id, why)
     else:
-        log.info("the controller was told that broker %d has ended", node_id)
+        log.info("notified the controller that broker %d has exited", node_id)

@@ -1,8 +1,8 @@
-"""Being process 1 of a container without a helper: what an init has to do, around the broker.
+"""A minimal init, for a broker that runs as PID 1 in a container.
 
-Process 1 inherits every orphan and has to wait for each, and the kernel gives it no default for signals. The broker
-must not do that: it waits for children of its own. So process 1 splits: the child is the broker; the parent passes
-signals on, waits for whoever ends, and ends with the broker's exit status. Never here: anything of the broker.
+PID 1 must reap all orphans and has no default signal handlers. The broker cannot reap, because it waits for its own
+children. So the process forks: the child runs the broker; the parent forwards signals, reaps, and exits with the
+broker's status.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ def is_first_process() -> bool:
 
 
 def with_init(run: Callable[[], int]) -> int:
-    """Run `run` in a child, be its init; the exit status (128 + N after signal N). No thread may run yet."""
+    """Call `run` in a child process. Returns its exit status. No thread may be running."""
     watched = {*PASSED_ON, signal.SIGCHLD}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # what comes from now on waits for `sigwait`
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigwait`
     sys.stdout.flush()
     sys.stderr.flush()
     child = os.fork()
@@ -34,22 +34,21 @@ def with_init(run: Callable[[], int]) -> int:
         if number != signal.SIGCHLD:
             os.kill(child, number)
             continue
-        status = reap(child)
+        status = reap().get(child)
         if status is not None:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
             return status
 
 
-def reap(child: int) -> int | None:
-    """Wait for everybody who has ended; the exit status of `child` if it is among them."""
-    found: int | None = None
+def reap() -> dict[int, int]:
+    """Reap all exited children and orphans. Returns their exit statuses by pid (128 + N after signal N)."""
+    statuses: dict[int, int] = {}
     while True:
         try:
             pid, status = os.waitpid(-1, os.WNOHANG)
         except ChildProcessError:
-            return found
+            return statuses
         if pid == 0:
-            return found
-        if pid == child:
-            code = os.waitstatus_to_exitcode(status)
-            found = code if code >= 0 else 128 - code
+            return statuses
+        code = os.waitstatus_to_exitcode(status)
+        statuses[pid] = code if code >= 0 else 128 - code

@@ -1,10 +1,9 @@
-"""Requests that only the active controller decides: a broker hands them on whole, with who asked (KIP-590).
+"""Forwards admin requests from a broker to the active controller, in an Envelope (KIP-590).
 
-    client -> broker: `forwarded` -> Envelope(request, principal, address) -> active controller: `open_envelope`
+    client -> broker -> Envelope(request, principal, address) -> active controller
 
-The controller decides by the rights of that principal, as if its request had come by itself. Both sides speak as Apache
-Kafka's do. Which requests are handed on is a mark of their API (`protocol/registry.py`); their handlers know nothing of
-it.
+The controller authorizes the request as the original principal. Both sides are compatible with Apache Kafka. The API
+declarations say which requests are forwarded; their handlers are not involved.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ log = logging.getLogger("moldau.server")
 WAIT_MS = 30_000  # for the active controller, which may have to be elected first
 PRINCIPAL_VERSION = 0
 DESCRIBE_QUORUM_KEY = 55
-PARTLY_HERE = frozenset({33, 44})  # settings: a broker judges its own first, and hands on the rest by `hand_on`
+PARTLY_HERE = frozenset({33, 44})  # config changes: the broker handles its own part and forwards the rest
 _VERSION = struct.Struct(">h")
 
 
@@ -47,15 +46,14 @@ _VERSION = struct.Struct(">h")
 
 
 def forward(table: Table) -> None:
-    """Have the APIs that are the active controller's decided there. To be called behind guards and audit: they are
-    the controller's too."""
+    """Wrap the handlers of forwarded APIs. Call after adding guards and audit, which run on the controller."""
     for key, api in table.apis.items():
         if api.forwarded and key not in PARTLY_HERE:
             table.put_handler(key, forwarded(api, table.handler(key)))
 
 
 def forwarded(api: Api, here: Handler) -> Handler:
-    """A handler that hands requests on, unless the active controller is this very node."""
+    """A handler that forwards requests unless this node is the active controller."""
 
     def handle(ctx: Context, request: Any, version: int) -> Any:
         return here(ctx, request, version) if decides_here(ctx) else _send(ctx, api, request, version)
@@ -64,12 +62,12 @@ def forwarded(api: Api, here: Handler) -> Handler:
 
 
 def decides_here(ctx: Context) -> bool:
-    """Whether the active controller is this very node, or there is no other."""
+    """Whether this node is the active controller, or the only node."""
     return ctx.services.to_controller is None or ctx.controller.writer.active
 
 
 def hand_on(ctx: Context, request: Any, version: int) -> Pending[Any]:
-    """Have the active controller decide a request, or the part of one that is its own; the answer is a message."""
+    """Forward a request, or the controller's part of one. Completes with the decoded response."""
     api = APIS[schema_of(type(request)).key]
     answer: Pending[Any] = Pending()
 
@@ -88,26 +86,28 @@ def _send(ctx: Context, api: Api, request: Any, version: int) -> Pending[Any]:
     envelope = EnvelopeRequest(frame[SIZE.size :], pack_principal(ctx), pack_address(ctx.client_host))
     answer: Pending[Any] = Pending()
     channel = ctx.services.to_controller
-    assert channel is not None  # there is another node: see `decides_here`
+    assert channel is not None  # a single node forwards nothing
     channel.ask(envelope, lambda outcome: answer.complete(_unpack(api, request, version, outcome)), WAIT_MS)
     return answer
 
 
 def _unpack(api: Api, request: Any, version: int, outcome: Any) -> Any:
-    """The controller's answer as the client gets it: encoded already; or an error in its place."""
+    """The controller's encoded response for the client, or an error response."""
     if isinstance(outcome, LinkFailure):
-        log.warning("%s could not be handed on to the active controller: %s", api.name, outcome.value)
+        log.warning("cannot forward %s to the active controller: %s", api.name, outcome.value)
         text = f"the active controller could not be reached: {outcome.value}"
         return refusal(api, request, version, ErrorCode.REQUEST_TIMED_OUT, text)
     data = outcome.response_data
     if outcome.error_code or data is None:
-        log.warning("%s was not accepted by the active controller: %s", api.name, ErrorCode(outcome.error_code).name)
+        log.warning(
+            "the active controller rejected a forwarded %s request: %s", api.name, ErrorCode(outcome.error_code).name
+        )
         return refusal(api, request, version, ErrorCode.UNKNOWN_SERVER_ERROR)
     return data[parse_response_header(data, 0, api.flexible_response(version)) :]
 
 
 def pack_principal(ctx: Context) -> bytes:
-    """Who asks, as Kafka's default principal builder writes it."""
+    """Serialize the principal as Kafka's DefaultKafkaPrincipalBuilder does."""
     kind, _, name = ctx.principal.partition(":")
     data = DefaultPrincipalData(kind, name, ctx.by_token)
     return _VERSION.pack(PRINCIPAL_VERSION) + codec.encoder(DefaultPrincipalData, PRINCIPAL_VERSION)(data)
@@ -118,7 +118,7 @@ def pack_address(host: str) -> bytes:
     try:
         return ipaddress.ip_address(host.partition("%")[0]).packed
     except ValueError:
-        return bytes(4)  # it came by no IP address
+        return bytes(4)  # not an IP address
 
 
 # --- the controller's side --------------------------------------------------------------------------------------------
@@ -127,14 +127,14 @@ def pack_address(host: str) -> bytes:
 def open_envelope(
     ctx: Context, envelope: EnvelopeRequest, table: Table
 ) -> EnvelopeResponse | Pending[EnvelopeResponse]:
-    """Decide what is inside, by the handlers of `table` and the rights of who asked first."""
+    """Handle the enclosed request with the handlers of `table`, as the original principal."""
     try:
-        services = ctx.services.of_clients or ctx.services  # their quotas count, not those of the broker between
+        services = ctx.services.of_clients or ctx.services  # the client's quotas apply, not the broker's
         inner = Context(services, ctx.listener_name, _host(envelope.client_host_address), ctx.local_address)
         inner.forwarded = True
         inner.principal, inner.token_login = _principal(envelope.request_principal)
     except CorruptData as error:
-        log.warning("an Envelope of %s cannot be read: %s", ctx.client_host, error)
+        log.warning("an Envelope from %s cannot be read: %s", ctx.client_host, error)
         return EnvelopeResponse(error_code=ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE)
     data = envelope.request_data
     if len(data) < HEAD.size:
@@ -149,7 +149,7 @@ def open_envelope(
         inner.client_id, body = parse_request_header(data, 0, len(data), endpoint.request_flexible)
         request = endpoint.decode(data, body, len(data))[0]
     except CorruptData as error:
-        log.warning("a request in an Envelope of %s cannot be read: %s", ctx.client_host, error)
+        log.warning("a request in an Envelope from %s cannot be read: %s", ctx.client_host, error)
         return EnvelopeResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
     return _decided(endpoint, correlation_id, _decide(endpoint, inner, request))
 
@@ -170,20 +170,20 @@ def _decided(endpoint: Endpoint, correlation_id: int, answer: Any) -> EnvelopeRe
 
 
 def _pack(endpoint: Endpoint, correlation_id: int, answer: Any) -> EnvelopeResponse:
-    """The answer with its header. One that only another controller can give is left to that one."""
+    """Wrap the response with its header. NOT_CONTROLLER moves to the Envelope, so that the broker retries."""
     if type(answer) is not bytes:
         elsewhere = (
             ErrorCode.NOT_LEADER_OR_FOLLOWER if endpoint.api.key == DESCRIBE_QUORUM_KEY else ErrorCode.NOT_CONTROLLER
         )
         if has_error(answer, elsewhere):
             return EnvelopeResponse(error_code=ErrorCode.NOT_CONTROLLER)
-        assert endpoint.encode is not None  # only Fetch answers in slices of files, and nobody forwards it
+        assert endpoint.encode is not None  # only Fetch uses file slices, and it is never forwarded
         answer = endpoint.encode(answer)
     return EnvelopeResponse(response_frame(correlation_id, answer, endpoint.response_flexible)[SIZE.size :])
 
 
 def has_error(answer: Any, code: ErrorCode) -> bool:
-    """Whether an answer says `code` somewhere: of the whole, or of one of its parts."""
+    """Whether a response contains `code`, at the top level or nested."""
     if getattr(answer, "error_code", 0) == code:
         return True
     lists = (field.name for field in schema_of(type(answer)).fields if field.item is not None and field.item.struct)
@@ -192,7 +192,7 @@ def has_error(answer: Any, code: ErrorCode) -> bool:
 
 def _principal(data: bytes | None) -> tuple[str, bool]:
     if data is None or len(data) < _VERSION.size or _VERSION.unpack_from(data)[0] != PRINCIPAL_VERSION:
-        raise CorruptData("it names no principal that can be read")
+        raise CorruptData("the principal is missing or has an unsupported version")
     found = codec.decoder(DefaultPrincipalData, PRINCIPAL_VERSION)(data, _VERSION.size, len(data))[0]
     return f"{found.type}:{found.name}", found.token_authenticated
 

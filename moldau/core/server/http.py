@@ -1,9 +1,8 @@
-"""A responder for probes and scrapes: GET and HEAD of a few paths, one request a connection, on the broker's own loop.
+"""A minimal HTTP server for health probes and metric scrapes, on the broker's event loop.
 
-Bounded against whoever is there: so many connections, so many bytes of a request, so long in all. A long page is made
-in small pieces between which the loop does its real work, and waits while its reader does not take it.
-
-Never here: what a page says (`monitoring.py`). Not a web server: no body is read, nothing is kept alive.
+It supports GET and HEAD, one request per connection, and reads no body. Connections, request size and total time are
+limited. A long response is generated in short time slices, so that it does not delay Kafka requests, and pauses while
+the client is not reading. That is why it is not a general-purpose web server.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ HEAD_MAX = 8 * 1024
 CONNECTIONS_MAX = 32
 LONG_PAGES_MAX = 4
 TIME_LIMIT_S = 30.0
-# A page has the loop for so long, then the loop has itself for at least so long.
+# A response is generated for SLICE_S at a time, with pauses of at least PAUSE_S.
 SLICE_S = 0.0004
 PAUSE_S = 0.001
 
@@ -40,12 +39,12 @@ _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct",
 PLAIN = "text/plain; charset=utf-8"
 
 
-# A `Pending` among the pieces is no text: the next piece is asked for once it is complete.
+# A `Pending` piece adds no text; generation resumes when it completes.
 Piece = str | Pending[Any]
 
 
 class Page(NamedTuple):
-    """`body`: the text, or its pieces, each made when it is asked for and in a small part of a millisecond."""
+    """`body`: the text, or an iterator of pieces that each take well under a millisecond to generate."""
 
     status: int
     body: str | Iterator[Piece]
@@ -66,13 +65,13 @@ class HttpServer:
         self._server: asyncio.Server | None = None
 
     async def listen(self, host: str, port: int) -> int:
-        """Begin to serve; the port. Raises OSError."""
+        """Start listening and return the port. Raises OSError."""
         self._server = await self.loop.create_server(lambda: HttpConnection(self), host or None, port)
         found: int = self._server.sockets[0].getsockname()[1]
         return found
 
     def admit(self, connection: HttpConnection) -> bool:
-        """Whether there is room for one more."""
+        """Register a connection unless the limit is reached."""
         if len(self._connections) >= CONNECTIONS_MAX:
             return False
         self._connections.add(connection)
@@ -82,17 +81,16 @@ class HttpServer:
         self._connections.discard(connection)
 
     def page(self, path: str) -> Page:
-        """What is at `path`."""
         route = self.routes.get(path)
         if route is None:
-            return Page(404, f"there is {', '.join(sorted(self.routes))}\n")
+            return Page(404, f"not found; the paths are {', '.join(sorted(self.routes))}\n")
         page = route()
         if not isinstance(page.body, str) and self.long_pages >= LONG_PAGES_MAX:
-            return Page(503, "too many pages are being made; try again\n")
+            return Page(503, "too many requests in progress; try again\n")
         return page
 
     def close(self) -> None:
-        """Take no more connections, end those that are here."""
+        """Stop listening and abort all connections."""
         if self._server is not None:
             self._server.close()
         for connection in list(self._connections):
@@ -100,7 +98,7 @@ class HttpServer:
 
 
 class HttpConnection(asyncio.Protocol):
-    """One request, one answer."""
+    """One request and its response."""
 
     __slots__ = ("_chunked", "_head", "_next", "_pieces", "_ready", "_server", "_timeout", "_transport", "_waiting")
 
@@ -108,9 +106,9 @@ class HttpConnection(asyncio.Protocol):
         self._server = server
         self._transport: asyncio.Transport
         self._head = b""
-        self._ready = True  # the peer takes what is sent
+        self._ready = True  # the transport accepts more data
         self._pieces: Iterator[Piece] | None = None
-        self._waiting: Pending[Any] | None = None  # for what the next piece needs
+        self._waiting: Pending[Any] | None = None  # what the next piece waits for
         self._chunked = False
         self._next: asyncio.Handle | None = None
         self._timeout: asyncio.TimerHandle | None = None
@@ -133,7 +131,7 @@ class HttpConnection(asyncio.Protocol):
             self._send(Page(431, "the request is too long\n"))
 
     def eof_received(self) -> bool:
-        return self._pieces is not None or self._transport.is_closing()  # who has asked may stop talking
+        return self._pieces is not None or self._transport.is_closing()  # a client may half-close after its request
 
     def connection_lost(self, _error: Exception | None) -> None:
         for handle in (self._timeout, self._next):
@@ -151,23 +149,22 @@ class HttpConnection(asyncio.Protocol):
             self._go_on()
 
     def abort(self) -> None:
-        """End at once."""
         self._transport.abort()
 
     def _answer(self, head: bytes) -> None:
         request = head.partition(b"\r\n")[0].split(b" ")
         if len(head) > HEAD_MAX or len(request) != 3 or request[2] not in (b"HTTP/1.0", b"HTTP/1.1"):
-            self._send(Page(400, "this is no HTTP/1.1\n"))
+            self._send(Page(400, "not an HTTP/1.0 or HTTP/1.1 request\n"))
             return
         method, target, version = request
         if method not in (b"GET", b"HEAD"):
-            self._send(Page(405, "only GET and HEAD\n"))
+            self._send(Page(405, "only GET and HEAD are supported\n"))
             return
         try:
             page = self._server.page(target.partition(b"?")[0].decode("ascii", "replace"))
         except Exception:
-            log.exception("a page failed")
-            page = Page(503, "the page could not be made; the log says why\n")
+            log.exception("an HTTP request failed")
+            page = Page(503, "internal error; see the broker's log\n")
         self._send(page, chunked=version == b"HTTP/1.1", body=method == b"GET")
 
     def _send(self, page: Page, *, chunked: bool = False, body: bool = True) -> None:
@@ -194,7 +191,7 @@ class HttpConnection(asyncio.Protocol):
         self._go_on()
 
     def _go_on(self) -> None:
-        """Make the page for a moment, then let the loop have its turn."""
+        """Generate the response for one time slice, then yield to the loop."""
         self._next = None
         pieces = self._pieces
         if pieces is None or self._transport.is_closing():
@@ -214,8 +211,8 @@ class HttpConnection(asyncio.Protocol):
                     self._waiting = piece
                     break
         except Exception:
-            log.exception("a page failed half way")
-            self.abort()  # a page that ends early must not look whole
+            log.exception("an HTTP response failed after it was partly sent")
+            self.abort()  # a truncated response must not look complete
             return
         data = "".join(made).encode()
         if data:

@@ -1,9 +1,9 @@
-"""Users from a JAAS file, which the JVM of Kafka finds by -Djava.security.auth.login.config in KAFKA_OPTS.
+"""Reads the JAAS file that KAFKA_OPTS names with -Djava.security.auth.login.config.
 
     KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret"; };
 
-Compose files name one where they would name `listener.name.NAME.plain.sasl.jaas.config` otherwise. It becomes those
-settings, weaker than any that is given itself. As in Kafka a section `name.KafkaServer` is for one listener.
+Compose files often use one in place of `listener.name.NAME.plain.sasl.jaas.config`. Its entries become those settings,
+with the lowest precedence. As in Kafka, a section `name.KafkaServer` applies to one listener.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from moldau.security.jaas import parse_jaas, parse_sections
 
 PROPERTY = "-Djava.security.auth.login.config="
 SECTION = "KafkaServer"
-# Of SCRAM a file has no users, those are in the metadata: only what this node logs in with at others.
+# SCRAM users are stored in the metadata; a SCRAM entry only holds this node's credentials for other nodes.
 _MECHANISMS = {
     "PlainLoginModule": ("plain",),
     "ScramLoginModule": ("scram-sha-256", "scram-sha-512"),
@@ -37,9 +37,9 @@ def path_in(environment: Mapping[str, str]) -> str:
 
 
 def settings_in(path: str, listeners: str) -> dict[str, str]:
-    """What the file at `path` sets for `listeners`, by key. Raises ConfigError.
+    """The settings that the file at `path` defines for `listeners`. Raises ConfigError.
 
-    `listeners`: the value of that setting, or names alone, separated by commas.
+    `listeners`: comma-separated listener addresses or names.
     """
     try:
         sections = parse_sections(decode_text(Path(path).read_bytes(), path))

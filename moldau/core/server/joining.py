@@ -1,4 +1,4 @@
-"""What a new node needs to know to join a cluster, or what keeps it out. Pure: who asks the cluster is elsewhere."""
+"""Derives the settings of a node that joins an existing cluster, or the reason why it cannot. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Address = tuple[str, int]
 
 
 class Existing(NamedTuple):
-    """A cluster as it answers. `brokers` holds those that are away, too; `controllers` those that vote."""
+    """A running cluster. `brokers` includes fenced ones; `controllers` are the voters."""
 
     id: str
     levels: Mapping[str, int]
@@ -24,12 +24,12 @@ class Existing(NamedTuple):
 
 
 def next_id(cluster: Existing) -> int:
-    """An id that no node has."""
+    """An unused node id."""
     return max((*cluster.brokers, *cluster.controllers), default=0) + 1
 
 
 def vote_problem(levels: Mapping[str, int]) -> str | None:
-    """Why no controller can join or leave a cluster with these features."""
+    """Why the set of voters cannot change at these feature levels; None if it can."""
     if levels.get(KRAFT_VERSION, 0) > 0:
         return None
     return (
@@ -39,21 +39,21 @@ def vote_problem(levels: Mapping[str, int]) -> str | None:
 
 
 def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> dict[str, str]:
-    """The settings of a new node. `controller`: where it listens as one more controller; none for a broker only.
+    """The settings of a new node. `controller`: its controller address; empty for a broker-only node.
 
-    Raises ConfigError for a cluster that it cannot join; the text says what to do about it.
+    Raises ConfigError if it cannot join.
     """
     if node_id in cluster.brokers or node_id in cluster.controllers:
-        raise ConfigError(f"the cluster has a node {node_id}: choose another id, or have it leave first")
+        raise ConfigError(f"the cluster already has a node {node_id}: choose another id, or remove that node first")
     if controller:
         _check_place(cluster, controller)
     wanted = unserved(cluster.levels)
     if wanted:
         flags = " ".join(f"--feature {name}={level}" for name, level in wanted.items())
         raise ConfigError(
-            f"the cluster has features that this release does not serve: moldau cluster downgrade {flags}"
+            f"the cluster has features that this release does not support: moldau cluster downgrade {flags}"
         )
-    # Who listens for clients only has no other address to tell.
+    # A node without a controller listener reports its client address instead.
     alone = [id for id, place in cluster.controllers.items() if place in cluster.brokers.values() or not place[1]]
     if alone:
         raise ConfigError(
@@ -79,7 +79,7 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
 
 
 def _check_place(cluster: Existing, controller: str) -> None:
-    """Raises ConfigError for an address at which the others would not reach a new controller."""
+    """Raises ConfigError if other nodes could not reach a new controller at this address."""
     try:
         host, port = parse_address(BOOTSTRAP, controller)
     except ConfigError:
@@ -88,4 +88,6 @@ def _check_place(cluster: Existing, controller: str) -> None:
         raise ConfigError(f"--controller {controller}: expected the HOST:PORT at which other nodes reach the new one")
     for id, place in cluster.controllers.items():
         if place == (host, port):
-            raise ConfigError(f"node {id} has the address {controller}: choose another one, or have it leave first")
+            raise ConfigError(
+                f"node {id} already has the address {controller}: choose another one, or remove that node first"
+            )

@@ -1,8 +1,8 @@
-"""The names of Kafka's broker configs: which keys a `server.properties` may hold, and why we do not act on some.
+"""The names of Kafka's broker settings, and why some of them have no effect in Moldau.
 
-Source: the config definition of Apache Kafka 4.3.1 (`kafka.server.KafkaConfig.configDef()`); a test compares
-this list with the running class. What we act on is in the option tables; what is only named here is
-accepted with a warning, and what is in neither stops the start.
+Source: the config definition of Apache Kafka 4.3.1 (`kafka.server.KafkaConfig.configDef()`); a test compares this list
+with the running class. A key that is listed here but in no option table is accepted with a warning. A key that is in
+neither is an error.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ INTERNAL = _names(
     """
 )
 
-# What Kafka's brokers change while they run, and we have no option for.
+# Settings that are dynamic in Kafka and have no option here.
 DYNAMIC = _names(
     """
     background.threads config.providers follower.fetch.last.tiered.offset.enable follower.replication.throttled.rate
@@ -172,7 +172,7 @@ PLUGINS = _names(
     """
 )
 
-# Keys of older releases that 4.3 no longer has. Files in the wild still carry them, so they warn and do not stop.
+# Keys removed before 4.3. Existing files still contain them, so they cause a warning, not an error.
 RETIRED = _names(
     """
     advertised.host.name advertised.port auto.include.jmx.reporter broker.id.generation.enable
@@ -195,10 +195,9 @@ RETIRED = _names(
 
 NAMES = PUBLIC | INTERNAL | PLUGINS
 
-# Other spellings of one option. Units (log.retention.hours) are options of their own.
+# Aliases. Variants with other units (log.retention.hours) are separate options.
 SPELLINGS = {"log.dir": "log.dirs", "broker.id": "node.id"}
 
-# Where values may stand that are in none of the files: moldau.core.server.config_providers.
 PROVIDERS = "config.providers"
 
 # Plug-ins choose the rest of these names themselves.
@@ -207,7 +206,7 @@ _LISTENER_PREFIX = "listener.name."
 
 
 def is_kafkas(key: str) -> bool:
-    """Whether 4.3 or an older release of Kafka gives `key` a meaning, also in its `listener.name.` form."""
+    """Whether `key` is a setting of Kafka 4.3 or older, with or without a `listener.name.` prefix."""
     if key in NAMES or key in RETIRED or key.startswith(_PREFIXES):
         return True
     return key.startswith(_LISTENER_PREFIX) and listener_key(key) in NAMES
@@ -230,12 +229,12 @@ def listener_key(key: str) -> str:
     return rest if rest in NAMES else rest.partition(".")[2]
 
 
-# Why a key of Kafka's changes nothing here: the first beginning that fits.
+# Why a Kafka setting has no effect. The first matching prefix wins.
 _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
-    ("ZooKeeper is gone since Kafka 4", ("zookeeper.",)),
-    ("nobody gets in by Kerberos here", ("sasl.kerberos.",)),
+    ("ZooKeeper was removed in Kafka 4", ("zookeeper.",)),
+    ("Kerberos is not supported", ("sasl.kerberos.",)),
     (
-        "this part of security is not served yet, or is read at a start only",
+        "this security setting is not supported, or is read only at startup",
         (
             *("sasl.", "ssl.", "security.", "authorizer.", "super.users", "allow.everyone.", "principal.builder."),
             *("delegation.token.", "connection.failed.authentication.", "connections.max.reauth.", "early.start."),
@@ -243,17 +242,17 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        "quotas have windows of their own, and those of replication none",
+        "quota callbacks and replication quota windows are not supported",
         ("client.quota.", "replication.quota.", "alter.log.dirs.replication."),
     ),
-    ("nothing here works by it", ("transaction.", "transactional.", "add.partitions.to.txn.")),
-    ("share groups are not served", ("group.share.", "share.")),
-    ("streams groups are not served", ("group.streams.",)),
+    ("the transaction coordinator does not use it", ("transaction.", "transactional.", "add.partitions.to.txn.")),
+    ("share groups are not supported", ("group.share.", "share.")),
+    ("streams groups are not supported", ("group.streams.",)),
     (
-        "both protocols of consumer groups are served, and every change of the topics is looked at",
+        "both consumer group protocols are always enabled, and subscriptions follow every topic change",
         ("group.consumer.", "group.coordinator.rebalance."),
     ),
-    ("tiered storage is not offered", ("remote.", "rlmm.", "rsm.", "follower.fetch.last.tiered.")),
+    ("tiered storage is not supported", ("remote.", "rlmm.", "rsm.", "follower.fetch.last.tiered.")),
     (
         "replication between nodes does not use it",
         (
@@ -267,28 +266,30 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ("controller.", "metadata.", "internal.metadata.", "broker.id.generation."),
     ),
     (
-        "one event loop serves every connection, work is not spread over threads",
+        "one event loop handles all connections, without thread pools",
         ("num.io.threads", "num.network.threads", "background.threads", "queued.max.", "group.coordinator."),
     ),
     (
-        "waiting requests are kept by partition, there is no purgatory",
-        ("delete.records.purgatory.", "fetch.purgatory."),
+        "delayed requests are tracked per partition, without a purgatory",
+        ("delete.records.purgatory.", "fetch.purgatory.", "producer.purgatory."),
     ),
-    ("waiting requests are kept by partition, there is no purgatory", ("producer.purgatory.",)),
-    ("the kernel sizes the buffers of sockets", ("socket.send.buffer.", "socket.receive.buffer.")),
-    ("there is no JVM whose metrics could be reported", ("kafka.metrics.", "metric.", "metrics.", "telemetry.")),
-    ("classes of the JVM cannot be loaded", ("alter.config.policy.", "create.topic.policy.")),
+    ("the kernel sizes the socket buffers", ("socket.send.buffer.", "socket.receive.buffer.")),
+    (
+        "JVM metrics reporters and client telemetry are not supported",
+        ("kafka.metrics.", "metric.", "metrics.", "telemetry."),
+    ),
+    ("Java classes cannot be loaded", ("alter.config.policy.", "create.topic.policy.")),
 )
 
 
 def is_security(key: str) -> bool:
-    """Whether a key belongs to TLS or SASL, whose settings are read at a start."""
+    """Whether a key is a TLS or SASL setting. These are read at startup."""
     return key.startswith(("ssl.", "sasl.", "principal.builder.", _LISTENER_PREFIX))
 
 
 def reason(key: str) -> str:
-    """Why Moldau does not act on a key of Kafka's, as half a sentence."""
+    """Why a Kafka setting has no effect in Moldau, as a clause."""
     for why, beginnings in _REASONS:
         if key.startswith(beginnings):
             return why
-    return "Kafka itself no longer has it" if key in RETIRED else "Moldau has nothing that it could change"
+    return "it was removed from Kafka" if key in RETIRED else "Moldau has no equivalent"

@@ -1,7 +1,7 @@
-"""Fetches the keys that sign tokens: from a file, or by one GET over TLS, bounded in time and size. Blocks.
+"""Fetches the token signing keys (JWKS) from a file or by one HTTPS GET, limited in time and size. Blocking.
 
-No redirects, no proxies, no cookies: the address that was configured is the one that is believed. urllib.request would
-follow redirects to plain HTTP, and its timeout is that of each read. Never here: what the keys are, or when to fetch.
+No redirects, proxies or cookies: only the configured address is trusted. urllib.request is not used because it follows
+redirects to plain HTTP and applies its timeout to each read.
 """
 
 from __future__ import annotations
@@ -16,21 +16,18 @@ OK = 200
 
 
 class NotFetched(Exception):
-    """There are no keys; the text says why, without the server's words."""
+    """The keys could not be fetched. The message never quotes the server's response."""
 
 
 def fetch(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
-    """What stands at a https:// or file:// URL. `ca_path`: PEM of who vouches for the server, else the system's.
-
-    Raises NotFetched.
-    """
+    """The content at an https:// or file:// URL. `ca_path`: PEM file of trusted CAs; empty for the system's."""
     parts = urlsplit(url)
     try:
         if parts.scheme == "file":
             with Path(unquote(parts.path)).open("rb") as file:
                 return _bounded(file.read(BYTES_MAX + 1))
         return _get(url, timeout_ms / 1000, ca_path)
-    except OSError as error:  # TLS errors are such
+    except OSError as error:  # includes TLS errors
         raise NotFetched(f"{error.strerror or type(error).__name__}") from None
 
 
@@ -47,7 +44,7 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
     except OSError:
         connection.close()
         raise
-    # A timeout of a socket is one of each read: a server that sends a byte now and then would hold us for ever.
+    # A socket timeout applies to each read, so a server that trickles bytes could block forever.
     guard = threading.Timer(timeout_s, _cut, [connection.sock])
     guard.daemon = True
     guard.start()
@@ -56,27 +53,27 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
         connection.request("GET", target, headers={"Accept": "application/json", "User-Agent": "moldau"})
         with connection.getresponse() as answer:  # it holds the socket too
             if answer.status != OK:
-                raise NotFetched(f"the server answered {answer.status}")
+                raise NotFetched(f"the server responded with status {answer.status}")
             data = _bounded(answer.read(BYTES_MAX + 1))
             if answer.length:
-                raise NotFetched("the answer broke off, or took too long")
+                raise NotFetched("the response was incomplete or timed out")
             return data
     except HTTPException as error:
-        raise NotFetched(f"what came is not HTTP, or broke off: {type(error).__name__}") from None
+        raise NotFetched(f"invalid or incomplete HTTP response: {type(error).__name__}") from None
     finally:
         guard.cancel()
         connection.close()
 
 
 def _cut(connection: socket.socket) -> None:
-    """End a connection that another thread reads from: it gets an end of file."""
+    """Shut down a connection that another thread is reading, so that the read returns."""
     try:
-        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # TLS's own would first take its state away
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # SSLSocket.shutdown would discard the TLS state first
     except OSError:
-        pass  # it ended by itself
+        pass  # already closed
 
 
 def _bounded(data: bytes) -> bytes:
     if len(data) > BYTES_MAX:
-        raise NotFetched(f"there are more than {BYTES_MAX} bytes")
+        raise NotFetched(f"the key set is larger than {BYTES_MAX} bytes")
     return data

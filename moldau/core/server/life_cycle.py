@@ -1,11 +1,11 @@
-"""A broker's standing in its cluster: registered, caught up, unfenced, released.
+"""A broker's lifecycle in the cluster: registration, heartbeats and controlled shutdown.
 
-    STARTING    registers, then waits until it has the metadata up to its registration
-    RECOVERY    caught up, still fenced: nobody is sent to it; `ready` asks for an end of that
-    RUNNING     unfenced; heartbeats keep it so, except while it stands aside
-    LEAVING     the controller gives its partitions to others, then releases it
+    STARTING                     registers, then waits for the metadata up to its registration
+    RECOVERY                     caught up but still fenced, until `ready` is called
+    RUNNING                      unfenced, except while it asks to be fenced because its disk is full
+    PENDING_CONTROLLED_SHUTDOWN  the controller moves its leaderships, then lets it shut down
 
-These are the states and waits of Kafka's brokers. Never here: where the controller is, and sockets.
+States and waits are the same as in Kafka.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ from moldau.core.protocol.messages.broker_registration import BrokerRegistration
 
 log = logging.getLogger("moldau.server")
 
-CATCH_UP_MS = 10  # between heartbeats while the metadata is still coming
+CATCH_UP_MS = 10  # heartbeat interval while catching up with the metadata
 RELEASE_MS = 50
-REGISTER_AGAIN_MS = 250  # a broker that was killed must wait for its old session to end, but not for longer
+REGISTER_AGAIN_MS = 250  # short, so that a restarted broker registers soon after its old session expires
 
 
 class State(IntEnum):
-    """The numbers that Kafka's metric BrokerState has for them."""
+    """The values are those of Kafka's BrokerState metric."""
 
     STARTING = 1
     RECOVERY = 2
     RUNNING = 3
-    LEAVING = 6
-    RELEASED = 7
+    PENDING_CONTROLLED_SHUTDOWN = 6
+    SHUTTING_DOWN = 7
 
 
 class LifeCycle:
-    """`later` calls something after so many milliseconds; `metadata_offset` is the last offset that this broker has.
+    """`later` schedules a call in ms. `metadata_offset` returns the last offset that this broker has applied.
 
-    `alone`: there is no other broker, and this very node decides: who could miss the heartbeats, ends with them.
+    `alone`: whether this node is the only broker and the only voter, in which case heartbeats are skipped.
     """
 
     def __init__(
@@ -55,11 +55,11 @@ class LifeCycle:
     ) -> None:
         self.state = State.STARTING
         self.epoch = -1
-        self.on_epoch: Callable[[int], None] = _nobody  # hears of each registration
-        self.hint: Callable[[], str] = str  # what to do where the cluster has features that this broker lacks
-        self.replaced: Callable[[], bool] = _never  # a registration that this process does not know has its id
-        self.forgotten: Callable[[], bool] = _never  # the metadata says nothing of this broker any more
-        self.predecessor: Callable[[], int] = _no_epoch  # of an ended process of this broker that is still registered
+        self.on_epoch: Callable[[int], None] = _nobody  # called after each registration
+        self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
+        self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
+        self.forgotten: Callable[[], bool] = _never  # this broker was unregistered
+        self.predecessor: Callable[[], int] = _no_epoch  # epoch of a dead incarnation that is still registered
         self.registered: Pending[bool] = Pending()
         self.caught_up: Pending[bool] = Pending()
         self.unfenced: Pending[bool] = Pending()
@@ -79,19 +79,19 @@ class LifeCycle:
         self._under_way = False
         self._hurry = False
         self._problem = ""  # why the last request failed
-        self._reported = -1  # the predecessor of which the controller was told
-        self._turn = 0  # which of the planned heartbeats counts: the newest
+        self._reported = -1  # epoch of the dead incarnation that was reported to the controller
+        self._turn = 0  # only the most recently scheduled heartbeat is sent
 
-    # -- what the broker wants
+    # -- called by the broker
 
     def register(self, registration: BrokerRegistrationRequest) -> None:
-        """Begin: the broker process introduces itself, until a controller takes it."""
+        """Send the registration, retrying until a controller accepts it."""
         self._registration = registration
         self._registers = True
         self._communicate()
 
     def resume(self, epoch: int, registration: BrokerRegistrationRequest | None = None) -> None:
-        """The controller of this very node has registered and unfenced it already."""
+        """Start in RUNNING: this node's own controller has already registered and unfenced the broker."""
         self._registration = registration
         self.epoch = epoch
         self._ready = True
@@ -102,33 +102,33 @@ class LifeCycle:
         self._plan(self._interval_ms)
 
     def ready(self) -> None:
-        """It serves: clients may be sent to it."""
+        """Ask to be unfenced: the broker can serve clients."""
         self._ready = True
         self.hurry()
 
     def stand_aside(self, aside: bool) -> None:
-        """Be fenced while it runs, or no longer."""
-        aside = aside and self.state is State.RUNNING  # a start waits to be unfenced, and a stop hands over in order
+        """Ask to be fenced while running, or withdraw that request."""
+        aside = aside and self.state is State.RUNNING  # startup waits for unfencing; shutdown has its own handover
         if aside != self._aside:
             self._aside = aside
             self.hurry()
 
     def leave(self) -> None:
-        """Have its partitions led by others; `released` is completed when they are."""
+        """Begin a controlled shutdown. `released` completes when the leaderships have moved."""
         if self.state is State.RUNNING and not self._is_alone():
-            self.state = State.LEAVING
+            self.state = State.PENDING_CONTROLLED_SHUTDOWN
             self.hurry()
         else:
             self.stop()
 
     def stop(self) -> None:
-        """No more heartbeats."""
-        self.state = State.RELEASED
+        """Stop sending heartbeats."""
+        self.state = State.SHUTTING_DOWN
         self._turn += 1
         self.released.complete(True)
 
     def hurry(self) -> None:
-        """Something is to be said now, not at the next heartbeat."""
+        """Send the next heartbeat as soon as possible."""
         if self._under_way:
             self._hurry = True
         else:
@@ -145,14 +145,14 @@ class LifeCycle:
         self._later(wait_ms, lambda: self._communicate() if turn == self._turn else None)
 
     def _is_alone(self) -> bool:
-        """Once somebody counts on the heartbeats they go on."""
+        """Once another node has joined, heartbeats are never skipped again."""
         if self._alone is not _never and not self._alone():
             self._alone = _never
         return self._alone()
 
     def _communicate(self) -> None:
         introduced = self.epoch >= 0 or self._registration is not None
-        if self._under_way or self.state is State.RELEASED or not introduced:
+        if self._under_way or self.state is State.SHUTTING_DOWN or not introduced:
             return
         if self.epoch >= 0 and self._is_alone():
             self._plan(self._interval_ms)
@@ -166,7 +166,7 @@ class LifeCycle:
             broker_epoch=self.epoch,
             current_metadata_offset=self._metadata_offset(),
             want_fence=self._aside or not self._ready,
-            want_shut_down=self.state is State.LEAVING,
+            want_shut_down=self.state is State.PENDING_CONTROLLED_SHUTDOWN,
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
         )
@@ -187,9 +187,9 @@ class LifeCycle:
         self._plan(0)
 
     def _report_predecessor(self, outcome: Any) -> bool:
-        """Tell the controller, once, that the registered process has ended: others lead what that led.
+        """Ask the controller, once, to fence this broker's dead incarnation, so that its leaderships move.
 
-        Apache Kafka's would find out only when its session is over, and takes no new registration before.
+        Apache Kafka's controller would wait for the session timeout, and accepts no new registration until then.
         """
         if isinstance(outcome, LinkFailure) or outcome.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION:
             return False
@@ -224,7 +224,7 @@ class LifeCycle:
                 self.state = State.RUNNING
                 self.unfenced.complete(True)
             self._plan(CATCH_UP_MS if self._ready and self.state is State.RECOVERY else self._interval_ms)
-        elif self.state is State.LEAVING:
+        elif self.state is State.PENDING_CONTROLLED_SHUTDOWN:
             if outcome.should_shut_down:
                 self.stop()
             else:
@@ -234,13 +234,12 @@ class LifeCycle:
             self._plan(min(REGISTER_AGAIN_MS, self._interval_ms) if waits else self._interval_ms)
 
     def _look_for_registration(self) -> None:
-        """Register again where another request replaced this process's registration, or an operator removed it.
+        """Register again if this process's registration was replaced, or removed by an operator.
 
-        The request of an ended process may have come late, and behind it a repeated one of this process, whose answer
-        nobody waits for any more. The controller refuses to replace a process that it hears: then there are two with
-        one id.
+        It is replaced if a dead incarnation's request arrives late, possibly followed by a retry of ours whose response
+        is lost. The controller never replaces a broker that sends heartbeats: that would be two nodes with one id.
         """
-        if self.state is State.LEAVING and self.forgotten():
+        if self.state is State.PENDING_CONTROLLED_SHUTDOWN and self.forgotten():
             self.stop()  # it has nothing to hand over
         elif self._registration is None or self._registers:
             return
@@ -248,15 +247,15 @@ class LifeCycle:
             log.warning("the registration of broker %d was replaced: registering again", self._broker_id)
             self._registers = True
         elif self.forgotten():
-            log.warning("broker %d was unregistered while it runs: registering again", self._broker_id)
+            log.warning("broker %d was unregistered while running: registering again", self._broker_id)
             self._registers = True
 
     def _failed(self, what: str, outcome: Any) -> bool:
-        """Whether there is no answer, or a refusal. The log says why once, however often it is tried again."""
+        """Whether the request failed. Each cause is logged once, however often it repeats."""
         if isinstance(outcome, LinkFailure):
             problem = f"could not {what}: {outcome.value}"
         elif outcome.error_code:
-            problem = f"could not {what}: the controller answers {ErrorCode(outcome.error_code).name}"
+            problem = f"could not {what}: the controller responded with {ErrorCode(outcome.error_code).name}"
             if outcome.error_code == ErrorCode.UNSUPPORTED_VERSION:
                 problem += self.hint()
         else:
@@ -276,4 +275,4 @@ def _no_epoch() -> int:
 
 
 def _nobody(epoch: int) -> None:
-    """Nobody wants to know."""
+    """The default callback."""

@@ -1,6 +1,6 @@
-"""Loggers as Kafka's BROKER_LOGGER resources: their levels while the broker runs. Nothing is kept over a restart.
+"""Reads and changes log levels at runtime, as Kafka's BROKER_LOGGER resource. Changes are lost on restart.
 
-Names are Python's, below `moldau`, and `root`; levels are Kafka's words.
+Logger names are Python's (`root` and those below `moldau`); level names are Kafka's.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _WORDS = {number: word for word, number in LEVELS.items()}
 
 
 def levels() -> dict[str, str]:
-    """Every logger and its level in force, by name."""
+    """The effective level of each logger."""
     found = {ROOT: _word(logging.getLogger())}
     for name, logger in sorted(logging.Logger.manager.loggerDict.items()):
         if isinstance(logger, logging.Logger) and (name == OURS or name.startswith(f"{OURS}.")):
@@ -26,7 +26,7 @@ def levels() -> dict[str, str]:
 
 
 def alter(changes: Sequence[Change], *, validate_only: bool = False) -> Refusal | None:
-    """Set levels, or take them back to what the logger above has; all of them or, when one cannot be, none."""
+    """Set levels or reset them to the parent's. Applies all changes or none."""
     known = levels()
     for change in changes:
         refusal = _refusal(change, known)
@@ -41,7 +41,7 @@ def alter(changes: Sequence[Change], *, validate_only: bool = False) -> Refusal 
 
 
 def node_problem(name: str, node_id: int) -> str | None:
-    """Why the loggers of a resource name are not this node's."""
+    """The error message if a resource name is not this node's id."""
     try:
         given = int(name)
     except ValueError:

@@ -1,6 +1,6 @@
-"""What logins share beyond their own connections: who failed too often, who checks tokens, which tokens were delegated.
+"""Authentication state shared by all connections: failed-login counts, OAuth validators and delegation tokens.
 
-A broker without SASL has an empty one, and threads only where something was asked for that needs them.
+Threads are started only for the features that are enabled.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Logins:
-    """`make_worker`: a thread by its name. Raises ConfigError where something is asked for that is not installed."""
+    """`make_worker` creates a named thread. Raises ConfigError if a needed package is not installed."""
 
     def __init__(
         self,
@@ -38,14 +38,14 @@ class Logins:
             self.tokens = DelegationTokens(configs.tokens, controller, clock, random, make_worker("delegation"))
         asked = {name: each.bearer for name, each in configs.sasl.items() if each.bearer is not None}
         if asked:
-            from moldau.core.server.bearer_checker import BearerChecker  # a start without it does not wait for it
+            from moldau.core.server.bearer_checker import BearerChecker  # keeps startup fast without OAuth
 
             workers = (make_worker("signatures"), make_worker("signature-keys"))
             self.bearers = {name: BearerChecker(bearer, clock, workers) for name, bearer in asked.items()}
         self.tick(clock.monotonic_ms())
 
     def tick(self, now_ms: int) -> None:
-        """Fetch keys that are due, remove tokens that are over. To be called now and then."""
+        """Refresh signing keys and remove expired delegation tokens. Call periodically."""
         for bearer in self.bearers.values():
             bearer.tick(now_ms)
         if self.tokens is not None:

@@ -1,7 +1,4 @@
-"""The broker's own log: lines for people, or JSON for machines; levels by Kafka's names.
-
-Standard library's `logging` underneath. Never here: what is said, and where standard error goes.
-"""
+"""Sets up the broker's logging: plain text or JSON lines, with Kafka's level names."""
 
 from __future__ import annotations
 
@@ -21,11 +18,11 @@ LEVELS = {
 }
 _NAMES = {number: name for name, number in LEVELS.items()}
 
-OURS = "moldau"  # the logger above all of this code base
+OURS = "moldau"  # the parent of all our loggers
 
 
 def set_up(form: str, level: str, stream: TextIO, node_id: int | None = None) -> None:
-    """Send everything of `level` and worse to `stream`, as `console` or `json`. Replaces what was set up before."""
+    """Log at `level` and above to `stream`, in the format `console` or `json`. Replaces any earlier setup."""
     handler = logging.StreamHandler(stream)
     handler.setFormatter(JsonLines(node_id) if form == "json" else ConsoleLines())
     logging.basicConfig(level=LEVELS["INFO"], handlers=[handler], force=True)
@@ -33,7 +30,7 @@ def set_up(form: str, level: str, stream: TextIO, node_id: int | None = None) ->
 
 
 def json_line(level: str, message: str, **more: object) -> str:
-    """One line of the JSON log, without its end."""
+    """One JSON log line, without the newline."""
     return json.dumps({"time": _utc(time.time()), "level": level, "logger": OURS, "message": message, **more})
 
 
@@ -49,7 +46,7 @@ class ConsoleLines(logging.Formatter):
 
 
 class JsonLines(logging.Formatter):
-    """One object a line: time (UTC), level, logger, message; `broker` once known; `error` with an exception's text."""
+    """One object per line: time (UTC), level, logger, message, `broker` if known, `error` for a traceback."""
 
     def __init__(self, node_id: int | None = None) -> None:
         super().__init__()

@@ -1,6 +1,6 @@
-"""The ends of transactions, written into partitions: here, or by the broker that leads them (WriteTxnMarkers).
+"""Writes transaction markers to partitions: locally, or by WriteTxnMarkers to the leader.
 
-Markers for another broker go one request at a time; those that come meanwhile go together with the next.
+One request per broker is in flight at a time; markers that arrive meanwhile are batched into the next.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ NOT_READY = (
 
 
 class _Sent(NamedTuple):
-    """A marker for another broker's partition, and who waits for it."""
+    """A marker for a partition that another broker leads."""
 
     where: TopicPartition
     marker: Marker
@@ -45,7 +45,7 @@ class _Sent(NamedTuple):
 
 
 class MarkerWriter:
-    """See the module. `image`: the committed metadata."""
+    """`image` returns the committed metadata."""
 
     __slots__ = ("_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
 
@@ -56,11 +56,11 @@ class MarkerWriter:
         self._image = image
         self._groups = groups
         self._clock = clock
-        self._waiting: dict[int, list[_Sent]] = {}  # by the broker that is to get them
+        self._waiting: dict[int, list[_Sent]] = {}  # by destination broker
         self._sending: set[int] = set()
 
     def write(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
-        """End a transaction in one partition, whoever leads it; NONE once the marker is committed there."""
+        """Write a marker to a partition on any broker. Completes with NONE once it is committed."""
         partition = self._image().partition(*where)
         if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
             return self.write_here(where, marker)
@@ -81,9 +81,9 @@ class MarkerWriter:
             self._sending.discard(broker)
             errors = {} if isinstance(outcome, LinkFailure) else _errors(outcome)
             for where, marker, written in waiting:
-                # Who did not answer is asked again. Until it has, the next transaction of this producer does not begin.
+                # Without a response the marker is retried. The producer's next transaction waits until then.
                 error = errors.get((marker.producer_id, where), ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                # Apache Kafka says so too while it is about to host the partition: whether it exists, our image knows.
+                # Apache Kafka also returns this just before it hosts the partition; our own metadata decides.
                 unknown = error is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 written.complete(ErrorCode.NOT_LEADER_OR_FOLLOWER if unknown else error)
             self._send(broker)
@@ -91,12 +91,12 @@ class MarkerWriter:
         peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
 
     def write_here(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
-        """End a transaction in a partition that this broker leads."""
+        """Write a marker to a partition that this broker leads."""
         written: Pending[ErrorCode] = Pending()
         topic, index = where
         partition = self._replicas.get(topic, index)
         if partition is None or partition.closed:
-            # A coordinator may be loaded before this partition is led: only the metadata knows whether there is one.
+            # A coordinator may load before this partition has a leader: only the metadata knows whether it exists.
             image = self._image().topics_by_name.get(topic)
             there = image is not None and 0 <= index < len(image.partitions)
             written.complete(ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -104,13 +104,13 @@ class MarkerWriter:
         known = partition.log.producers.transactions.get(marker.producer_id)
         is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
         if marker.version >= TV2 and is_late:
-            # Each end by KIP-890 raises the epoch, up to the last one. So this is the end of an earlier transaction.
+            # With KIP-890 each marker bumps the epoch (up to the maximum), so this one is from an earlier transaction.
             written.complete(ErrorCode.INVALID_PRODUCER_EPOCH)
             return written
         producer = (marker.producer_id, marker.epoch)
         batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)
         if topic == OFFSETS_TOPIC:
-            answer = self._groups.end_transaction(index, batch)  # which has to know what is committed
+            answer = self._groups.end_transaction(index, batch)  # the group coordinator must see the outcome
             when_answered(answer, lambda error: written.complete(_of_partition(error)))
             return written
         try:
@@ -123,7 +123,7 @@ class MarkerWriter:
 
 
 def _of_partition(error: ErrorCode) -> ErrorCode:
-    """A group coordinator's error as a partition has it: Apache Kafka sends no marker again after the others."""
+    """Map a coordinator error to a partition error: Apache Kafka does not retry markers after coordinator errors."""
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in NOT_READY else error
 
 
@@ -140,7 +140,7 @@ def _as_sent(each: _Sent) -> WritableTxnMarker:
 
 
 def _errors(response: WriteTxnMarkersResponse) -> dict[tuple[int, TopicPartition], ErrorCode]:
-    """What became of each marker, by producer id and partition."""
+    """Each marker's error code, by producer id and partition."""
     return {
         (marker.producer_id, (topic.name, part.partition_index)): ErrorCode(part.error_code)
         for marker in response.markers

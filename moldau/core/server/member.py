@@ -1,8 +1,4 @@
-"""This node among the nodes of its cluster: who is the active controller, how it is asked, and the listeners at which
-this node's own controller is reached.
-
-Never here: what controllers decide (`core.metadata`), and how they agree (`core.quorum`).
-"""
+"""This node's membership in its cluster: locating the active controller, registration, and the controller listeners."""
 
 from __future__ import annotations
 
@@ -25,7 +21,7 @@ from moldau.core.protocol.messages.controller_registration import Feature as Con
 from moldau.core.protocol.messages.controller_registration import Listener as ControllerListener
 from moldau.core.protocol.registry import ListenerKind
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.authorizing.deciding import guard_where_asked
+from moldau.core.server.authorizing.guards import guard
 from moldau.core.server.cluster_config import advertised_controllers, controller_listener, inter_broker_listener
 from moldau.core.server.config import BROKER, CONTROLLER, protocol_number
 from moldau.core.server.connections import Connections
@@ -46,7 +42,7 @@ log = logging.getLogger("moldau.server")
 
 
 class Member:
-    """See the module. `life` is the standing of this node's broker."""
+    """Owns the broker's lifecycle manager and the controller's dispatch table."""
 
     def __init__(
         self, configs: Configs, clock: Clock, loop: asyncio.AbstractEventLoop, links: Links, controller: Controller
@@ -59,7 +55,7 @@ class Member:
         self._listener = controller_listener(configs.broker)
         self._ctx: Context | None = None
         self.table = Table(ListenerKind.CONTROLLER)
-        self.services: Services | None = None  # of the controllers' listeners
+        self.services: Services | None = None  # for the controller listeners
         self.life = LifeCycle(
             configs.broker.node_id,
             self.channel("heartbeat"),
@@ -73,13 +69,13 @@ class Member:
         self.life.replaced = self._is_replaced
         self.life.forgotten = self._is_forgotten
         self.life.predecessor = self._predecessor
-        self._incarnation_id = b""  # of this node's broker, once it is introduced
-        self._directories: frozenset[bytes] = frozenset()  # the same
-        self._said_why = False  # it gets no vote
+        self._incarnation_id = b""  # set with the broker's registration request
+        self._directories: frozenset[bytes] = frozenset()  # likewise
+        self._said_why = False  # the warning about not becoming a voter was logged
         controller.quorum.may_join = self._may_vote
 
     def channel(self, purpose: str) -> Channel:
-        """A way to the active controller. Requests of one purpose are answered in order."""
+        """A channel to the active controller. Responses for one purpose arrive in order."""
         return Channel(Controllers(self._active, self._handle), self._links, self._clock, self._later, purpose)
 
     def _later(self, ms: int, call: Callable[[], None]) -> None:
@@ -97,14 +93,14 @@ class Member:
         return known is not None and (known.incarnation_id != self._incarnation_id or known.epoch > self.life.epoch)
 
     def _is_forgotten(self) -> bool:
-        """Whether an operator had this broker unregistered. Its registration may not have come here yet."""
+        """Whether this broker was unregistered. False while the image is older than its registration."""
         image = self._controller.image
         return image.offset >= self.life.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
-        """The epoch in which an ended process of this broker counts as in sync beside others, or -1.
+        """The epoch of a dead incarnation of this broker that still shares an ISR with other brokers, or -1.
 
-        It has ended if it had a directory of this one: only one process at a time can lock that.
+        It must be dead if it used one of our log directories, because only one process can lock those.
         """
         image = self._controller.image
         known = image.brokers.get(self._configs.broker.node_id)
@@ -114,11 +110,11 @@ class Member:
         return known.epoch if ended and holds_up_others(image, known.id) else -1
 
     def _may_vote(self) -> bool:
-        """Whether the cluster takes this node as it is: its features are served here, and its broker is registered."""
+        """Whether this node may become a voter: it supports the cluster's features and its broker is registered."""
         levels = self._controller.image.features
         if unserved(levels):
             if not self._said_why:
-                log.warning("this controller gets no vote%s", hint_to_join(self._controller.image))
+                log.warning("this controller cannot become a voter%s", hint_to_join(self._controller.image))
             self._said_why = True
             return False
         registered = self.life.epoch >= 0 or BROKER not in self._configs.broker.process_roles
@@ -131,7 +127,7 @@ class Member:
 
     @property
     def knows_controller(self) -> bool:
-        """Whether some node is known to be the active controller."""
+        """Whether an active controller is known."""
         return self._active() is not None
 
     @property
@@ -142,19 +138,19 @@ class Member:
 
     def _active(self) -> Address | Here | None:
         if self._controller.writer.active:
-            return None if self._ctx is None else Here.HERE  # it leads before the node can answer itself
+            return None if self._ctx is None else Here.HERE  # it can be active before its handlers exist
         found = self._controller.quorum.leadership.at(self._listener)
         return (
             None if found is None or found[0] == self._configs.broker.node_id else Address(*found[1:], self._listener)
         )
 
     def _handle(self, request: Any) -> Any:
-        """Have a request of this very node decided here. Nobody needs a right to ask oneself."""
+        """Handle one of this node's own requests directly, without authorization."""
         key = schema_of(type(request)).key
         return self.table.own_handler(key)(self._ctx, request, self.table.apis[key].max_version)
 
     def watch_brokers(self) -> None:
-        """Have this node's controller look after brokers that fall silent."""
+        """Let this node's controller probe and fence unresponsive brokers."""
         config, membership = self._configs.broker, self._controller.membership
         listener = inter_broker_listener(config, self._configs.cluster)
         known = [*config.advertised_endpoints(), *config.endpoints(), *advertised_controllers(config)]
@@ -164,7 +160,7 @@ class Member:
         membership.evidence = Evidence(self._links, listener, host or "localhost", membership.fence)
 
     def introduce_controller(self, incarnation_id: bytes) -> None:
-        """Have this node's controller register with the active one, where there are others."""
+        """Register this node's controller with the active one, unless it is the only node."""
         config = self._configs.broker
         if CONTROLLER not in config.process_roles:
             return
@@ -181,25 +177,26 @@ class Member:
         self._controller.on_image.append(introduction.image_changed)
 
     def answer_itself(self, services: Services) -> None:
-        """From now on requests of this node to its own controller are answered, also where no other node reaches it.
+        """Start handling this node's requests to its own controller, even without a controller listener.
 
-        Nodes are not held back by the quotas of clients.
+        Client quotas do not apply to nodes.
         """
-        guard_where_asked(self._configs.broker, self.table)
+        if self._configs.broker.authorizer_class_name:
+            guard(self.table)
         self.services = replace(services, apis=self.table.apis, quotas=None, of_clients=services)
         self._ctx = Context(self.services, self._listener, "localhost", ("localhost", 0))
 
     # -- the controllers' listeners
 
     def serve(self, cold_reads: Worker) -> Connections:
-        """What the controllers' listeners share."""
+        """Create the shared state of the controller listeners."""
         assert self.services is not None
         return Connections(self.services, self.table, cold_reads, ClientQuotas(self._configs.quotas))
 
     # -- the broker
 
     def introduce(self, registration: Registration, cluster_id: str, previous_epoch: int) -> BrokerRegistrationRequest:
-        """The message by which this node's broker registers. `previous_epoch`: of an orderly stop, or -1."""
+        """Build this broker's registration request. `previous_epoch`: from a clean shutdown, or -1."""
         self._incarnation_id = registration.incarnation_id
         self._directories = frozenset(registration.directories)
         return BrokerRegistrationRequest(

@@ -1,7 +1,4 @@
-"""Builds this node's replica of the cluster's metadata: its log, its part in the quorum, the controller on top.
-
-What settings say of other nodes comes together here. Never here: what the replica does.
-"""
+"""Builds this node's replica of the cluster metadata from its settings: log, quorum driver and controller."""
 
 from __future__ import annotations
 
@@ -32,11 +29,11 @@ from moldau.core.server.cluster_config import (
 )
 from moldau.core.server.configs import Configs
 
-CHOICE_BYTES = 8  # of randomness for a choice among some hundred milliseconds
+CHOICE_BYTES = 8  # random bytes for one choice of timeout jitter
 
 
 class Around(NamedTuple):
-    """What the replica needs of its process. `fail` ends the node, and says why."""
+    """What the metadata replica needs from its process. `fail` stops the node with a reason."""
 
     files: Files
     clock: Clock
@@ -51,7 +48,7 @@ class Around(NamedTuple):
 def make_controller(
     configs: Configs, view: ConfigView, identity: storage.Identity, home: LogDirectory, around: Around
 ) -> Controller:
-    """The controller over the metadata log in `home`; nothing of it is read yet."""
+    """Create the controller on the metadata log in `home`, without loading it yet."""
     metadata_log = home.logs.get((CLUSTER_METADATA, 0)) or home.create_log(
         CLUSTER_METADATA, 0, storage.METADATA_TOPIC_ID, configs.quorum.log_config()
     )
@@ -93,7 +90,7 @@ def make_controller(
 
 
 def known_nodes(configs: Configs, cluster_id: str) -> KnownNodes:
-    """What the settings say of the metadata quorum."""
+    """The metadata quorum according to the settings."""
     config = configs.broker
     listener = controller_listener(config) or "CONTROLLER"
     return KnownNodes(
@@ -109,7 +106,7 @@ def known_nodes(configs: Configs, cluster_id: str) -> KnownNodes:
 
 
 def _internal_topics(configs: Configs) -> dict[str, NewTopic]:
-    """How the topics of the coordinators are made."""
+    """How to create the coordinators' internal topics."""
     groups, transactions = configs.groups, configs.transactions
     return {
         TRANSACTIONS_TOPIC: NewTopic(

@@ -1,11 +1,8 @@
-"""The page of metrics: asks every part of the broker for its numbers and writes them as Prometheus' text.
+"""Generates the `/metrics` response in Prometheus' text format.
 
-Nothing here counts: numbers are read where they are (offsets, writers, sessions, `metrics_counting.py`). The page is
-made in pieces of a fraction of a millisecond each, so that the broker works on while ten thousand partitions are
-written down; numbers of one page are therefore not all of the same moment.
-
-Names and meanings: `metrics_names.py`. Groups: `metrics_groups.py`, `metrics_ages.py`, `metrics_leaders.py`. Clients:
-`metrics_quotas.py`. The disk: `metrics_disk.py`. The process: `metrics_process.py`.
+Values are read from the components that already keep them. The response is generated in pieces of a fraction of a
+millisecond, so that the broker keeps working during a scrape of ten thousand partitions. The values of one scrape are
+therefore not from a single instant.
 """
 
 from __future__ import annotations
@@ -33,26 +30,25 @@ if TYPE_CHECKING:
     from moldau.core.server.connections import Connections
     from moldau.core.server.peer import Services
 
-# So many lines are made at once: about a tenth of a millisecond.
+# Lines per piece: about a tenth of a millisecond.
 AT_ONCE = 100
 QUANTILES = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)  # Kafka's
-RUNNING, STOPPING = 3, 6  # Kafka's numbers of a broker's states
+RUNNING, STOPPING = 3, 6  # values of Kafka's BrokerState
 
 FETCH, PRODUCE = 1, 0
 
 Led = tuple[Partition, PartitionImage]
-Sees = Callable[[Resource, str], bool]  # whether something may be named to who reads the page
+Sees = Callable[[Resource, str], bool]  # whether a resource's name may appear in the metrics
 T = TypeVar("T")
 
 
 def _everything(_kind: Resource, _name: str) -> bool:
-    """Nothing is hidden."""
     return True
 
 
 @dataclass(slots=True)
 class Gone:
-    """What deleted topics had counted: totals never go back."""
+    """The counts of deleted topics, so that totals never decrease."""
 
     messages: int = 0
     bytes_in: int = 0
@@ -62,7 +58,7 @@ class Gone:
 
 @dataclass(slots=True)
 class Sources:
-    """Where the numbers are."""
+    """The components that metrics are read from."""
 
     services: Services
     connections: Connections
@@ -73,7 +69,7 @@ class Sources:
 
 
 class Exporter:
-    """See the module."""
+    """`partitions_max` limits the per-partition series; `sees` filters topic and group names."""
 
     def __init__(self, sources: Sources, partitions_max: int, sees: Sees = _everything) -> None:
         self._from = sources
@@ -83,11 +79,11 @@ class Exporter:
         services = sources.services
         self._leaders = Leaders(services.replicas, services.clock, lambda: services.controller.image)
         self._ages = Ages(self._leaders)
-        self.more: Callable[[], Iterator[str]] = lambda: iter(())  # what another part of the broker adds
+        self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
 
     def lost(self, partition: Partition) -> None:
-        """A partition is hosted no more: what it counted stays in the totals."""
+        """Keep the counts of a partition that is no longer hosted in the totals."""
         gone, log = self._gone, partition.log
         gone.messages += log.end_offset
         gone.bytes_in += log.appended_bytes
@@ -100,7 +96,6 @@ class Exporter:
             fetches.forget(partition.topic_id)
 
     def pieces(self) -> Iterator[Piece]:
-        """The page."""
         yield from self._broker()
         yield from self._requests()
         led: list[Led] = []
@@ -222,7 +217,7 @@ class Exporter:
         yield loop.lag.text(names.LOOP_LAG)
 
     def _produce_errors(self) -> dict[int, int]:
-        """Refusals and lost batches of all partitions, those that are gone and those that never were."""
+        """Produce errors by code, including those of deleted and unknown partitions."""
         replicas = self._from.services.replicas
         total = dict(self._gone.failures)
         for failures in [replicas.failures, *(part.failures for part in replicas.all() if part.failures)]:
@@ -233,7 +228,7 @@ class Exporter:
     # -- topics and partitions
 
     def _look_up(self, led: list[Led]) -> Iterator[str]:
-        """Every partition led here, with what the metadata says of it; and how many are not well."""
+        """Collect the partitions led here into `led`, and yield the partition health gauges."""
         image = self._from.services.controller.image
         partitions = self._from.services.replicas.all()
         behind = too_few = just_enough = offline = 0
@@ -259,7 +254,7 @@ class Exporter:
         yield names.OFFLINE_PARTITIONS.alone(offline)
 
     def _topics(self, partitions: list[Partition], hidden: Collection[str]) -> Iterator[str]:
-        """Totals count every topic, also those that the reader may not see."""
+        """Totals include hidden topics."""
         topics: dict[str, list[Partition]] = {}
         for partition in partitions:
             topics.setdefault(partition.topic, []).append(partition)
@@ -322,7 +317,7 @@ def under_replicated(each: Led) -> bool:
 
 
 def _min_isr(each: Led) -> int:
-    """No more replicas can be asked for than there are."""
+    """The effective minimum, capped at the replication factor."""
     return min(each[0].log.config.min_insync_replicas, len(each[1].replicas))
 
 
@@ -353,7 +348,7 @@ PER_PARTITION: tuple[tuple[Metric, Callable[[Led], int]], ...] = (
 
 
 def append_key_lines(led: list[Led]) -> Iterator[str]:
-    """How many keys have a version, where records are taken by that."""
+    """The number of tracked keys in each partition with conditional appends."""
     yield names.APPEND_KEYS.head()
     for partition, _ in led:
         if isinstance(partition.appends, ConditionalLog):
@@ -362,7 +357,7 @@ def append_key_lines(led: list[Led]) -> Iterator[str]:
 
 
 def partition_lines(led: list[Led]) -> Iterator[str]:
-    """The series of each partition. Topic names are letters, digits, dots, dashes and underscores: no escapes."""
+    """The per-partition series. Legal topic names need no escaping."""
     for metric, read in PER_PARTITION:
         name = metric.name
         yield metric.head()
@@ -373,5 +368,5 @@ def partition_lines(led: list[Led]) -> Iterator[str]:
 
 
 def in_parts(items: list[T]) -> Iterator[list[T]]:
-    """`items` in slices of what is done at once."""
+    """Split `items` into slices of one piece each."""
     return (items[start : start + AT_ONCE] for start in range(0, len(items), AT_ONCE))

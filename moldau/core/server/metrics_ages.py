@@ -1,9 +1,8 @@
-"""How old what a group has not committed yet is: the age of its first record, for each partition.
+"""Consumer lag in seconds: the age of the first record after each committed offset.
 
-Lives here: what is remembered between pages, and how many positions are looked up for one. A look-up reads the header
-of one batch in the log, or asks the leader of a partition that has no replica here. A group that stands still costs one
-look-up in all, one that has caught up none. Of those that moved since the last page `LOOK_UPS_MAX` are looked up, in
-turn; the others show the age of the record that they stood at before, which is older than the one they stand at now.
+A lookup reads one batch header from the local log, or asks the leader if there is no local replica. Results are cached,
+so a stalled group costs one lookup and a caught-up group none. Each scrape looks up at most `LOOK_UPS_MAX` changed
+offsets, in rotation; the others report the age at their previous offset, which is too high.
 """
 
 from __future__ import annotations
@@ -19,34 +18,34 @@ from moldau.core.server.http import Piece
 from moldau.core.server.metrics_leaders import Leaders, Place
 
 AT_ONCE = 50
-LOOK_UPS_MAX = 100  # on one page, each a small part of a millisecond
+LOOK_UPS_MAX = 100  # per scrape; each takes well under a millisecond
 
 
 class Position(NamedTuple):
-    """What a group has committed. `labels`: group and topic."""
+    """A group's committed offset in one partition. `labels`: group and topic."""
 
     labels: str
     number: int
     offset: int
-    lag: int | None  # None where nobody knows the partition's end
+    lag: int | None  # None if the high watermark is unknown
     place: Place | None  # None for a partition that the metadata does not know
-    replica: Replica | None  # what this broker has of the partition
+    replica: Replica | None  # the local replica
 
     @property
     def key(self) -> tuple[str, int, bytes]:
-        """A topic that was made anew has another id."""
+        """Includes the topic id, which changes when a topic is recreated."""
         return self.labels, self.number, b"" if self.place is None else self.place.topic_id
 
 
 class Redacted(NamedTuple):
-    """The timestamp of the first record from an offset on."""
+    """The timestamp of the first record at or after an offset."""
 
     offset: int
     timestamp: int
 
 
 class Ages:
-    """Of all groups; to be kept from page to page."""
+    """For all groups; kept between scrapes."""
 
     def __init__(self, leaders: Leaders) -> None:
         self._leaders = leaders
@@ -54,7 +53,7 @@ class Ages:
         self._turn = 0
 
     def pieces(self, positions: Sequence[Position], now_ms: int) -> Iterator[Piece]:
-        """The family's lines. `now_ms`: wall clock, as timestamps are."""
+        """`now_ms` is wall-clock time, like record timestamps."""
         seen: dict[tuple[str, int, bytes], Redacted] = {}
         moved: list[Position] = []
         for start in range(0, len(positions), AT_ONCE):
@@ -91,7 +90,7 @@ class Ages:
             )
 
     def _chosen(self, moved: list[Position]) -> list[Position]:
-        """Whose turn it is."""
+        """The offsets to look up in this scrape."""
         if len(moved) <= LOOK_UPS_MAX:
             return moved
         start = self._turn % len(moved)
@@ -115,10 +114,10 @@ def _is_here(position: Position) -> bool:
 
 
 def _timestamp(position: Position) -> int | None:
-    """None where nobody can say."""
+    """None if it cannot be read."""
     if position.replica is None:
         return None
     try:
         return times.timestamp_from(position.replica.log, position.offset)
     except (OSError, CorruptData):
-        return None  # who reads the records hears of it
+        return None  # the error is reported to consumers when they fetch

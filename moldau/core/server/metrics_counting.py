@@ -1,7 +1,6 @@
-"""What has to be counted because nothing else knows it: error codes of answers, bytes given to consumers, the loop.
+"""Counters that exist only for metrics: response error codes, request times, fetched bytes and event loop load.
 
-Cheap by where it stands: at the encoding of an answer, and not at all for Produce, whose refusals count themselves
-(`core.replication`). Never here: how numbers are shown (`metrics.py`).
+Responses are counted while they are encoded. Produce is skipped, because partitions count their own failures.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from moldau.core.server.metrics_text import Histogram
 
 E = TypeVar("E")
 
-# Nothing is counted by the name of a topic that is not there: a client could fill the memory with them.
+# Unknown topics are not counted by name: a client could fill the memory with them.
 UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
-TIMES_MAX = 600  # of each API; at ten a second the last minute
+TIMES_MAX = 600  # samples per API: one minute at ten per second
 LAG_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000)
 IDLE_WINDOW_MS = 10_000
 
 
 class ErrorPlaces(NamedTuple):
-    """Where a structure holds error codes: itself (the field's name), and in fields (name, is a list, their places)."""
+    """Where a struct has error codes: in its `own` field, and in nested fields (name, is a list, their layout)."""
 
     own: str
     inside: tuple[tuple[str, bool, ErrorPlaces], ...]
@@ -44,7 +43,7 @@ class ErrorPlaces(NamedTuple):
 
 
 def error_places(message: type[Any]) -> ErrorPlaces | None:
-    """The places of a message's error codes; None where it has none."""
+    """Where a message type has error codes; None if it has none."""
     own = ""
     inside: list[tuple[str, bool, ErrorPlaces]] = []
     for field in schema_of(message).fields:
@@ -59,7 +58,7 @@ def error_places(message: type[Any]) -> ErrorPlaces | None:
 
 
 def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], int] = time.perf_counter_ns) -> Any:
-    """`encode` for one answer, which notes how long after this call it came."""
+    """Wrap `encode` for one response, recording the time from now until it is called."""
     begun = now_ns()
 
     def encode_and_note(answer: Any) -> E:
@@ -70,7 +69,7 @@ def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], i
 
 
 def quantiles(times: Iterable[int], wanted: tuple[float, ...]) -> list[float]:
-    """The nearest-rank quantiles of `times`, in milliseconds; nothing of nothing."""
+    """The nearest-rank quantiles of `times`, in milliseconds; empty without samples."""
     ordered = sorted(times)
     if not ordered:
         return []
@@ -78,19 +77,19 @@ def quantiles(times: Iterable[int], wanted: tuple[float, ...]) -> list[float]:
 
 
 class AnswerCounts:
-    """What the answers of one API said. Plain dictionaries of integers, owned by the loop."""
+    """Error counts and timings of one API. Used only on the event loop."""
 
     __slots__ = ("errors", "times")
 
     def __init__(self) -> None:
         self.errors: dict[int, int] = {}
-        self.times: deque[int] = deque(maxlen=TIMES_MAX)  # what sampled requests took, in nanoseconds
+        self.times: deque[int] = deque(maxlen=TIMES_MAX)  # durations of sampled requests, in nanoseconds
 
     def error(self, code: int) -> None:
         self.errors[code] = self.errors.get(code, 0) + 1
 
     def counting(self, encode: Callable[[Any], bytes], message: type[Any]) -> Callable[[Any], bytes]:
-        """`encode`, which counts the error codes on the way; itself where an answer cannot have any."""
+        """Wrap `encode` to count error codes, if the response type has any."""
         places = error_places(message)
         if places is None:
             return encode
@@ -106,7 +105,7 @@ class AnswerCounts:
 
 @dataclass(slots=True)
 class TopicFetches:
-    """What answers of Fetch said of one topic."""
+    """Fetch counters of one topic."""
 
     answers: int = 0
     sent: int = 0  # bytes of records
@@ -119,18 +118,18 @@ class TopicFetches:
 
 
 class FetchCounts(AnswerCounts):
-    """By topic (its id, or its name in versions before 13)."""
+    """Fetch counters by topic id, or by name before version 13."""
 
     __slots__ = ("failed_unknown", "gone", "topics")
 
     def __init__(self) -> None:
         super().__init__()
-        self.failed_unknown = 0  # partitions of topics that are not there
+        self.failed_unknown = 0  # partitions of unknown topics
         self.topics: dict[bytes | str, TopicFetches] = {}
-        self.gone = TopicFetches()  # of topics that were deleted: totals never go back
+        self.gone = TopicFetches()  # deleted topics, so that totals never decrease
 
     def counting_chunks(self, encode: Callable[[Any], list[Any]], *, by_id: bool) -> Callable[[Any], list[Any]]:
-        """`encode` for Fetch, which counts on the way."""
+        """Wrap the Fetch encoder to count responses."""
         topics = self.topics
 
         def encode_and_count(answer: Any) -> list[Any]:
@@ -169,7 +168,7 @@ class FetchCounts(AnswerCounts):
         return encode_and_count
 
     def of(self, name: str, topic_id: bytes) -> TopicFetches:
-        """All of one topic."""
+        """A topic's counters, by name and id together."""
         total = TopicFetches()
         for key in (name, topic_id):
             if key in self.topics:
@@ -177,14 +176,14 @@ class FetchCounts(AnswerCounts):
         return total
 
     def forget(self, key: bytes | str) -> None:
-        """A topic is gone: what it counted goes to those that are."""
+        """Move a deleted topic's counters to `gone`."""
         counts = self.topics.pop(key, None)
         if counts is not None:
             self.gone.add(counts)
 
 
 class LoopMeter:
-    """How late the loop's timers come, and how much of the time it works."""
+    """Measures the event loop's timer lag and idle ratio."""
 
     __slots__ = ("_busy_before_ns", "_interval_ms", "_last_ms", "_thread_time", "_window_ms", "idle", "lag")
 

@@ -1,4 +1,4 @@
-"""The disk as metrics: writes, sync rounds, room, compaction. Numbers are those that the parts keep themselves."""
+"""Disk metrics: writes, sync rounds, free space and compaction."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Disk:
 
 
 def room(paths: list[str]) -> Iterator[str]:
-    """Size and room of file systems; of one that cannot say there is no line."""
+    """Total and free space of each directory's file system. Unreadable ones are skipped."""
     sizes: dict[str, tuple[int, int]] = {}
     for path in paths:
         try:
@@ -60,7 +60,7 @@ def room(paths: list[str]) -> Iterator[str]:
 
 
 def compaction(stats: CleanerStats, now_ms: int) -> Iterator[str]:
-    """The cleaner's figures; those of a round are the last one's."""
+    """The cleaner's metrics. Per-round values are from the last round."""
     yield names.DIRTIEST.alone(percent(stats.dirtiest))
     yield names.SINCE_LOOKED.alone(max(0, now_ms - stats.looked_ms))
     yield names.UNCLEANABLE.alone(stats.uncleanable)

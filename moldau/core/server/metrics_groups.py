@@ -1,7 +1,6 @@
-"""Consumer groups as metrics: states, members, positions and lag, by kafka_exporter's names.
+"""Consumer group metrics, under kafka_exporter's names: states, members, committed offsets and lag.
 
-Reads what the shards hold now, which may be a moment ahead of what is committed: a metric promises nothing. Never
-here: what a group does.
+They are read from the coordinator's current state, which may be slightly ahead of what is committed.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ STATES = (
 
 
 class Groups:
-    """One page's look at the groups that this broker coordinates."""
+    """One scrape of the groups that this broker coordinates."""
 
     def __init__(
         self,
@@ -54,7 +53,7 @@ class Groups:
         self._positions_max = positions_max
         self._sees = sees
         self.left_out = 0
-        self.positions: list[Position] = []  # what the page shows, once it is made
+        self.positions: list[Position] = []  # the exported offsets, set by `pieces`
 
     def pieces(self) -> Iterator[Piece]:
         classic = [group for shard in self._shards for group in shard.groups.values()]

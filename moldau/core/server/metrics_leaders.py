@@ -1,10 +1,7 @@
-"""Offsets and times of partitions that other brokers lead, for the groups that this broker coordinates.
+"""Fetches offsets and timestamps from other leaders, for the lag of the groups that this broker coordinates.
 
-A page of metrics asks once it knows what it needs: one ListOffsets per leader for the ends, and for the age of what a
-group has not read one small Fetch per position. The page waits for the answers, `TIMEOUT_MS` at most each time. Leaders
-may be Moldau's or Apache Kafka's brokers.
-
-Never here: what groups have committed (`metrics_groups.py`), which positions are worth a look-up (`metrics_ages.py`).
+A scrape sends one ListOffsets per leader for high watermarks, and one small Fetch per committed offset for its age. It
+waits at most `TIMEOUT_MS` for each of the two. Leaders may be Moldau or Apache Kafka brokers.
 """
 
 from __future__ import annotations
@@ -36,16 +33,16 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 PURPOSE = "metrics"  # of the connections
-TIMEOUT_MS = 2_000  # for everything that one page asks at a time; Prometheus waits 10 s for the page
+TIMEOUT_MS = 2_000  # per phase of a scrape; Prometheus waits 10 s by default
 PARTITIONS_AT_ONCE = 500  # in one request
-BYTES_MAX = 4 << 20  # of batches that one page fetches to see when they were written: an answer is a whole batch
+BYTES_MAX = 4 << 20  # fetched per scrape for timestamps; each response is a whole batch
 LATEST, CONSUMER = -1, -1
 
 _REFUSED = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
 
 
 class Place(NamedTuple):
-    """A partition. A topic that was made anew has another id."""
+    """A partition, with the topic id to detect recreated topics."""
 
     topic: str
     topic_id: bytes
@@ -53,7 +50,7 @@ class Place(NamedTuple):
 
 
 class Leaders:
-    """To be kept from page to page: it remembers the last known ends for when a leader does not answer."""
+    """Kept between scrapes: the last known high watermark is used when a leader does not respond."""
 
     def __init__(self, replicas: Replicas, clock: Clock, image: Callable[[], ClusterImage]) -> None:
         self._replicas = replicas
@@ -63,7 +60,7 @@ class Leaders:
         self._refusal_logged = False
 
     def ends(self, places: Iterable[Place]) -> Pending[dict[Place, int]]:
-        """The high watermarks; without those that were never known."""
+        """The high watermarks, except those that were never known."""
         wanted = set(places)
         self._ends = {place: end for place, end in self._ends.items() if place in wanted}
         answer: Pending[dict[Place, int]] = Pending()
@@ -113,12 +110,12 @@ class Leaders:
         self._send(leader, request, answered, TIMEOUT_MS)
 
     def times(self, positions: Sequence[tuple[Place, int]]) -> Pending[dict[tuple[Place, int], int]]:
-        """When the batches at these offsets were written, of as many positions as time and `BYTES_MAX` allow."""
+        """The timestamps of the batches at these offsets, as far as the time limit and `BYTES_MAX` allow."""
         answer: Pending[dict[tuple[Place, int], int]] = Pending()
         _Times(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).go_on()
         return answer
 
-    # -- for `_Times` too
+    # -- shared with the timestamp lookup
 
     def _leader_of(self, place: Place) -> int:
         partition = self._image().partition(place.topic, place.partition)
@@ -133,18 +130,18 @@ class Leaders:
             peers.send(leader, PURPOSE, request, then, timeout_ms)
 
     def _failed(self, leader: int, code: int) -> None:
-        """Other errors pass by themselves, as the metadata spreads."""
+        """Log an authorization failure once. Other errors resolve as metadata propagates."""
         if code in _REFUSED and not self._refusal_logged:
             self._refusal_logged = True
             log.warning(
-                "metrics lack the lag of groups on partitions that broker %d leads: it answers %s. Make the principal "
-                "of this broker one of super.users, or allow it to DESCRIBE and READ all topics",
+                "consumer lag metrics are missing for partitions led by broker %d, which responded with %s. Add this "
+                "broker's principal to super.users, or allow it to DESCRIBE and READ all topics",
                 *(leader, ErrorCode(code).name),
             )
 
 
 class _Times:
-    """One position after the other, so that at most one batch is in memory."""
+    """Looks up timestamps one by one, so that at most one batch is in memory."""
 
     def __init__(
         self,
@@ -158,11 +155,11 @@ class _Times:
         self._answer = answer
         self._deadline_ms = deadline_ms
         self._found: dict[tuple[Place, int], int] = {}
-        self._silent: set[int] = {NO_LEADER}  # who did not answer is not asked again
+        self._silent: set[int] = {NO_LEADER}  # unresponsive leaders are not asked again
         self._bytes = 0
 
     def go_on(self) -> None:
-        """Ask for the next one."""
+        """Look up the next offset."""
         while self._left:
             left_ms = self._deadline_ms - self._leaders._clock.monotonic_ms()
             place, offset = self._left.pop()
@@ -198,7 +195,7 @@ class _Times:
 
 
 def _written_at(records: bytes) -> int | None:
-    """As `moldau.core.log.times.timestamp_from` says it of a log."""
+    """The timestamp of a batch's first record, as for a lookup in the local log."""
     try:
         batch = RecordBatch(records)
     except CorruptData:

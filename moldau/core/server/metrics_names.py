@@ -1,8 +1,7 @@
-"""Every metric this broker exports: its name, kind, labels and meaning. docs/metrics.md shows the same table.
+"""Declares every exported metric: name, type, labels and help text. docs/metrics.md shows the same table.
 
-Names are those that dashboards of Apache Kafka know: the JMX exporter's (`kafka_server_...`, as in its example
-configuration and Strimzi's) and kafka_exporter's (`kafka_topic_...`, `kafka_consumergroup_...`). What only we have
-begins with `moldau_`. Never here: where a number comes from.
+Names are those that Kafka dashboards use: the JMX exporter's (`kafka_server_...`, as in its example configuration and
+Strimzi's) and kafka_exporter's (`kafka_topic_...`, `kafka_consumergroup_...`). Moldau's own begin with `moldau_`.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ _TP = ("topic", "partition")
 _G = ("consumergroup",)
 _GT = ("consumergroup", "topic")
 _GTP = ("consumergroup", "topic", "partition")
-_RUC = ("resource", "user", "clientId")  # empty: not by user, not by client id
+_RUC = ("resource", "user", "clientId")  # a label is empty if the quota does not depend on it
 
 
 def _counter(name: str, help: str, labels: tuple[str, ...] = ()) -> Metric:
@@ -28,22 +27,24 @@ def _gauge(name: str, help: str, labels: tuple[str, ...] = ()) -> Metric:
 # -- the cluster and this broker in it
 
 BROKERS = _gauge("kafka_brokers", "Brokers that are registered and not fenced.")
-BROKER_INFO = _gauge("kafka_broker_info", "1; the labels say where a broker is.", ("id", "address"))
-BROKER_STATE = _gauge("kafka_server_kafkaserver_brokerstate", "3 while it runs, 6 while it stops.")
+BROKER_INFO = _gauge("kafka_broker_info", "Always 1; the labels give a broker's address.", ("id", "address"))
+BROKER_STATE = _gauge(
+    "kafka_server_kafkaserver_brokerstate", "3 while the broker is running, 6 while it is shutting down."
+)
 PARTITION_COUNT = _gauge("kafka_server_replicamanager_partitioncount", "Partitions this broker hosts.")
 LEADER_COUNT = _gauge("kafka_server_replicamanager_leadercount", "Partitions this broker leads.")
 UNDER_REPLICATED = _gauge(
     "kafka_server_replicamanager_underreplicatedpartitions",
-    "Partitions led here of which not all replicas are in sync.",
+    "Partitions led by this broker with replicas that are not in sync.",
 )
 UNDER_MIN_ISR = _gauge(
     "kafka_server_replicamanager_underminisrpartitioncount",
-    "Partitions led here with fewer replicas in sync than min.insync.replicas.",
+    "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas.",
 )
 ISR_SHRINKS = _counter("kafka_server_replicamanager_isrshrinks_total", "Replicas that fell out of sync.")
 ISR_EXPANDS = _counter("kafka_server_replicamanager_isrexpands_total", "Replicas that came back in sync.")
 ACTIVE_CONTROLLERS = _gauge(
-    "kafka_controller_kafkacontroller_activecontrollercount", "1 where this node is the active controller."
+    "kafka_controller_kafkacontroller_activecontrollercount", "1 if this node is the active controller."
 )
 ACTIVE_BROKERS = _gauge("kafka_controller_kafkacontroller_activebrokercount", "Brokers that are not fenced.")
 FENCED_BROKERS = _gauge("kafka_controller_kafkacontroller_fencedbrokercount", "Brokers that are fenced.")
@@ -52,38 +53,39 @@ GLOBAL_PARTITIONS = _gauge("kafka_controller_kafkacontroller_globalpartitioncoun
 OFFLINE_PARTITIONS = _gauge("kafka_controller_kafkacontroller_offlinepartitionscount", "Partitions without a leader.")
 UNCLEAN_ELECTIONS = _counter(
     "kafka_controller_controllerstats_uncleanleaderelections_total",
-    "Leaders elected that were not in sync.",
+    "Elections of a leader that was not in sync.",
 )
 OFFLINE_DIRECTORIES = _gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that failed.")
 AT_MIN_ISR = _gauge(
     "kafka_server_replicamanager_atminisrpartitioncount",
-    "Partitions led here with exactly min.insync.replicas replicas in sync.",
+    "Partitions led by this broker with exactly min.insync.replicas in-sync replicas.",
 )
 APPLIED = _gauge(
-    "kafka_server_brokermetadatametrics_last_applied_record_offset", "The last metadata record this broker has applied."
+    "kafka_server_brokermetadatametrics_last_applied_record_offset",
+    "Offset of the last metadata record that this broker has applied.",
 )
 COMMITTED = _gauge(
-    "kafka_controller_kafkacontroller_lastcommittedrecordoffset", "The last metadata record that is committed."
+    "kafka_controller_kafkacontroller_lastcommittedrecordoffset", "Offset of the last committed metadata record."
 )
 RAFT_STATE = _gauge(
     "kafka_server_raftmetrics_current_state",
-    "1; the label says what this node is in the quorum: leader, follower, observer, candidate, prospective, unattached "
-    "or resigned.",
+    "Always 1; the label is this node's role in the quorum: leader, follower, observer, candidate, prospective, "
+    "unattached or resigned.",
     ("current_state",),
 )
 RAFT_VOTERS = _gauge("kafka_server_raftmetrics_number_of_voters", "Voters of the quorum.")
 RAFT_EPOCH = _gauge("kafka_server_raftmetrics_current_epoch", "The quorum's epoch.")
 RAFT_LEADER = _gauge("kafka_server_raftmetrics_current_leader", "The node that leads the quorum.")
-RAFT_VOTE = _gauge("kafka_server_raftmetrics_current_vote", "The node this one votes for.")
-RAFT_HIGH_WATERMARK = _gauge("kafka_server_raftmetrics_high_watermark", "The committed end of the metadata log.")
-RAFT_LOG_END = _gauge("kafka_server_raftmetrics_log_end_offset", "The end of the metadata log.")
+RAFT_VOTE = _gauge("kafka_server_raftmetrics_current_vote", "The node that this node voted for.")
+RAFT_HIGH_WATERMARK = _gauge("kafka_server_raftmetrics_high_watermark", "The high watermark of the metadata log.")
+RAFT_LOG_END = _gauge("kafka_server_raftmetrics_log_end_offset", "The end offset of the metadata log.")
 
 RAFT_COMMIT_TIME = _gauge(
     "kafka_server_raftmetrics_commit_latency_avg",
     "Milliseconds from the append of a metadata record to its commit: the average of the last minute.",
 )
 RAFT_APPENDS = _gauge(
-    "kafka_server_raftmetrics_append_records_rate", "Metadata records appended a second, over the last minute."
+    "kafka_server_raftmetrics_append_records_rate", "Metadata records appended per second, over the last minute."
 )
 
 # -- connections, requests, the loop
@@ -91,87 +93,81 @@ RAFT_APPENDS = _gauge(
 CONNECTIONS = _gauge(
     "kafka_server_socket_server_metrics_connection_count", "Connections that are open, by listener.", ("listener",)
 )
-CONNECTIONS_MADE = _counter(
-    "kafka_server_socket_server_metrics_connection_creation_total", "Connections that were let in."
-)
-CONNECTIONS_REFUSED = _counter(
-    "moldau_connections_refused_total", "Connections refused because a limit on them was reached."
-)
+CONNECTIONS_MADE = _counter("kafka_server_socket_server_metrics_connection_creation_total", "Connections accepted.")
+CONNECTIONS_REFUSED = _counter("moldau_connections_refused_total", "Connections rejected because a limit was reached.")
 REQUESTS = _counter(
     "kafka_network_requestmetrics_requests_total", "Requests, by API and version.", ("request", "version")
 )
 ERRORS = _counter(
     "kafka_network_requestmetrics_errors_total",
-    "Error codes in answers, by API and code; one for each partition, group or resource that failed.",
+    "Error codes in responses, by API and code; one for each partition, group or resource that failed.",
     ("request", "error"),
 )
 TOTAL_TIME = _gauge(
     "kafka_network_requestmetrics_totaltimems",
-    "What requests took, waits included, in milliseconds: quantiles of the last 600 that were timed.",
+    "Request time in milliseconds, including waits: quantiles of the last 600 samples.",
     ("request", "quantile"),
 )
-# No counter for Prometheus, whose names end in _total.
+# Not declared as a counter, because Prometheus counter names end in _total.
 TOTAL_TIME_COUNT = _gauge("kafka_network_requestmetrics_totaltimems_count", "Requests so far, by API.", ("request",))
-RECEIVE_BYTES = _gauge("moldau_receive_buffer_bytes", "Bytes of requests that are not complete yet.")
-SEND_BYTES = _gauge("moldau_send_buffer_bytes", "Bytes of answers that wait, or were not taken yet.")
-AUDIT_EVENTS = _counter("moldau_audit_events_total", "Events that the audit log holds since the start.")
-AUDIT_LOST = _counter("moldau_audit_lost_total", "Events that the audit log had no room for.")
+RECEIVE_BYTES = _gauge("moldau_receive_buffer_bytes", "Bytes of partly received requests.")
+SEND_BYTES = _gauge("moldau_send_buffer_bytes", "Bytes of pending and unsent responses.")
+AUDIT_EVENTS = _counter("moldau_audit_events_total", "Events written to the audit log since the start.")
+AUDIT_LOST = _counter("moldau_audit_lost_total", "Audit events dropped because the buffer was full.")
 AUDIT_WAITING = _gauge("moldau_audit_waiting_bytes", "Bytes of events that wait to be written to the audit log.")
-FETCH_SESSIONS = _gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Fetch sessions that are kept.")
+FETCH_SESSIONS = _gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Fetch sessions in the cache.")
 FETCH_SESSION_PARTITIONS = _gauge(
     "kafka_server_fetchsessioncache_numincrementalfetchpartitionscached", "Partitions in fetch sessions."
 )
 FETCH_SESSION_EVICTIONS = _counter(
-    "kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions that made room for others."
+    "kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions evicted from the cache."
 )
 HANDLER_IDLE = _gauge(
     "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
-    "The part of the last 10 s in which the event loop used no CPU, from 0 to 1.",
+    "The fraction of the last 10 s in which the event loop used no CPU, from 0 to 1.",
 )
 NETWORK_IDLE = _gauge(
     "kafka_network_socketserver_networkprocessoravgidle_percent",
-    "The same: one loop does the network's work and the handlers'.",
+    "The event loop's idle fraction, from 0 to 1: one loop does both network I/O and request handling.",
 )
 LOOP_BUSY = _counter("moldau_event_loop_busy_seconds_total", "CPU time that the event loop's thread used.")
-LOOP_LAG = Metric(
-    "moldau_event_loop_lag_seconds", "histogram", (), "How late the loop's timer of 100 ms came, each time."
-)
+LOOP_LAG = Metric("moldau_event_loop_lag_seconds", "histogram", (), "Delay of the event loop's 100 ms timer.")
 
 # -- topics
 
 BYTES_IN = _counter(
     "kafka_server_brokertopicmetrics_bytesin_total",
-    "Bytes of records written, by topic; without the label: of all.",
+    "Bytes of records written, by topic; without the label, the total.",
     _T,
 )
 BYTES_OUT = _counter(
     "kafka_server_brokertopicmetrics_bytesout_total",
-    "Bytes of records given to consumers, by topic; without the label: of all.",
+    "Bytes of records sent to consumers, by topic; without the label, the total.",
     _T,
 )
 MESSAGES_IN = _counter(
     "kafka_server_brokertopicmetrics_messagesin_total",
-    "Records appended: by topic since it was made, without the label of all since the start.",
+    "Records appended, by topic since its creation; without the label, the total since the start.",
     _T,
 )
 PRODUCES = _counter(
     "kafka_server_brokertopicmetrics_totalproducerequests_total",
-    "Batches written and refused, by topic; without the label: of all.",
+    "Batches written or rejected, by topic; without the label, the total.",
     _T,
 )
 FETCHES = _counter(
     "kafka_server_brokertopicmetrics_totalfetchrequests_total",
-    "Answers of Fetch that named the topic; without the label: of all topics.",
+    "Fetch responses that included the topic; without the label, the total.",
     _T,
 )
 FAILED_PRODUCES = _counter(
     "kafka_server_brokertopicmetrics_failedproducerequests_total",
-    "Batches refused or lost, by topic; without the label: of all, unknown topics too.",
+    "Batches rejected or lost, by topic; without the label, the total, including unknown topics.",
     _T,
 )
 FAILED_FETCHES = _counter(
     "kafka_server_brokertopicmetrics_failedfetchrequests_total",
-    "Partitions that a Fetch could not read, by topic; without the label: of all.",
+    "Partition errors in Fetch responses, by topic; without the label, the total.",
     _T,
 )
 TOPIC_PARTITIONS = _gauge("kafka_topic_partitions", "Partitions of the topic.", _T)
@@ -183,15 +179,15 @@ OLDEST_OFFSET = _gauge("kafka_topic_partition_oldest_offset", "The first offset 
 LEADER = _gauge("kafka_topic_partition_leader", "The broker that leads the partition; -1 for none.", _TP)
 REPLICAS = _gauge("kafka_topic_partition_replicas", "Replicas of the partition.", _TP)
 IN_SYNC = _gauge("kafka_topic_partition_in_sync_replica", "Replicas that are in sync.", _TP)
-PREFERRED = _gauge("kafka_topic_partition_leader_is_preferred", "1 where the first replica leads.", _TP)
+PREFERRED = _gauge("kafka_topic_partition_leader_is_preferred", "1 if the preferred replica is the leader.", _TP)
 PARTITION_UNDER_REPLICATED = _gauge(
-    "kafka_topic_partition_under_replicated_partition", "1 where not all replicas are in sync.", _TP
+    "kafka_topic_partition_under_replicated_partition", "1 if some replicas are not in sync.", _TP
 )
 PARTITION_UNDER_MIN_ISR = _gauge(
-    "kafka_cluster_partition_underminisr", "1 where fewer replicas are in sync than min.insync.replicas.", _TP
+    "kafka_cluster_partition_underminisr", "1 if fewer replicas are in sync than min.insync.replicas.", _TP
 )
 PARTITION_AT_MIN_ISR = _gauge(
-    "kafka_cluster_partition_atminisr", "1 where exactly min.insync.replicas replicas are in sync.", _TP
+    "kafka_cluster_partition_atminisr", "1 if exactly min.insync.replicas replicas are in sync.", _TP
 )
 PARTITION_REPLICAS = _gauge("kafka_cluster_partition_replicascount", "Replicas of the partition.", _TP)
 LOG_SIZE = _gauge("kafka_log_log_size", "Bytes of the partition's segments.", _TP)
@@ -203,7 +199,7 @@ APPEND_KEYS = _gauge(
 )
 SERIES_LEFT_OUT = _gauge(
     "moldau_metrics_left_out",
-    "Partitions, positions of groups, quotas without series of their own: moldau.metrics.partitions.max was reached.",
+    "Partitions, committed offsets and quotas that are not exported because of moldau.metrics.partitions.max.",
 )
 
 # -- groups
@@ -211,95 +207,112 @@ SERIES_LEFT_OUT = _gauge(
 GROUPS = _gauge("kafka_coordinator_group_groupmetadatamanager_numgroups", "Groups of this coordinator.")
 GROUPS_EMPTY = _gauge("kafka_coordinator_group_groupmetadatamanager_numgroupsempty", "Groups without a member.")
 GROUPS_PREPARING = _gauge(
-    "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance", "Groups that wait for their members."
+    "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance",
+    "Groups waiting for their members to join.",
 )
 GROUPS_COMPLETING = _gauge(
     "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance",
     "Groups that wait for their leader's assignment.",
 )
-GROUPS_STABLE = _gauge("kafka_coordinator_group_groupmetadatamanager_numgroupsstable", "Groups at work.")
+GROUPS_STABLE = _gauge("kafka_coordinator_group_groupmetadatamanager_numgroupsstable", "Groups in the Stable state.")
 CONSUMER_GROUPS = _gauge(
     "kafka_server_group_coordinator_metrics_consumer_group_count", "KIP-848 groups, by their state.", ("state",)
 )
-GROUP_OFFSETS = _gauge("kafka_coordinator_group_groupmetadatamanager_numoffsets", "Committed positions of all groups.")
+GROUP_OFFSETS = _gauge("kafka_coordinator_group_groupmetadatamanager_numoffsets", "Committed offsets of all groups.")
 GROUP_MEMBERS = _gauge("kafka_consumergroup_members", "Members of the group.", _G)
-GROUP_OFFSET = _gauge("kafka_consumergroup_current_offset", "What the group has committed.", _GTP)
-GROUP_LAG = _gauge("kafka_consumergroup_lag", "Records between that and the high watermark.", _GTP)
+GROUP_OFFSET = _gauge("kafka_consumergroup_current_offset", "The group's committed offset.", _GTP)
+GROUP_LAG = _gauge("kafka_consumergroup_lag", "Records between the committed offset and the high watermark.", _GTP)
 GROUP_LAG_SECONDS = _gauge(
     "moldau_consumergroup_lag_seconds", "The age of the first record that the group has not committed.", _GTP
 )
-GROUP_OFFSET_SUM = _gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, summed up.", _GT)
-GROUP_LAG_SUM = _gauge("kafka_consumergroup_lag_sum", "The lag of a topic, summed up.", _GT)
+GROUP_OFFSET_SUM = _gauge("kafka_consumergroup_current_offset_sum", "Sum of the committed offsets in a topic.", _GT)
+GROUP_LAG_SUM = _gauge("kafka_consumergroup_lag_sum", "Sum of the lag in a topic.", _GT)
 
 # -- quotas
 
 QUOTA_RATE = _gauge(
-    "kafka_server_quota_byte_rate", "Bytes a second of who has a quota, over the windows that it is counted in.", _RUC
+    "kafka_server_quota_byte_rate", "Bytes per second of a client with a quota, over the quota windows.", _RUC
 )
 QUOTA_THROTTLE = _gauge(
     "kafka_server_quota_throttle_time",
-    "Milliseconds for which who went beyond a quota was held back: the average of the last minute.",
+    "Throttle time of a client that exceeded its quota, in milliseconds: the average of the last minute.",
     _RUC,
 )
 
 # -- TLS
 
-HANDSHAKES = _counter("moldau_tls_handshakes_total", "Handshakes of TLS, by how they ended.", ("outcome",))
-HANDSHAKES_OPEN = _gauge("moldau_tls_handshakes_open", "Handshakes of TLS that are under way.")
+HANDSHAKES = _counter("moldau_tls_handshakes_total", "TLS handshakes, by outcome.", ("outcome",))
+HANDSHAKES_OPEN = _gauge("moldau_tls_handshakes_open", "TLS handshakes in progress.")
 CERTIFICATE_ENDS = _gauge(
-    "moldau_tls_certificate_end_seconds", "When a listener's certificate ends, in seconds since 1970.", ("listener",)
+    "moldau_tls_certificate_end_seconds",
+    "Expiry time of a listener's certificate, in seconds since 1970.",
+    ("listener",),
 )
 # -- transactions
 
 TRANSACTIONS = _gauge("moldau_transactions", "Transactional ids of this coordinator, by state.", ("state",))
-TRANSACTION_ENDS = _gauge("moldau_transaction_ends", "Transactions whose end is decided and not written everywhere.")
+TRANSACTION_ENDS = _gauge(
+    "moldau_transaction_ends", "Committed or aborted transactions whose markers are not all written yet."
+)
 
 # -- the disk
 
-FSYNC = Metric("moldau_fsync_seconds", "histogram", (), "How long the sync rounds took that answers wait for.")
-SYNC_ROUNDS = _counter("moldau_sync_rounds_total", "Sync rounds that were begun, by what waits for them.", ("durable",))
+FSYNC = Metric("moldau_fsync_seconds", "histogram", (), "Duration of the sync rounds that responses wait for.")
+SYNC_ROUNDS = _counter(
+    "moldau_sync_rounds_total", "Sync rounds started; the label says whether responses wait for them.", ("durable",)
+)
 UNSYNCED = _gauge("moldau_unsynced_bytes", "Bytes that are written and wait for a sync round.")
-WRITES = _counter("moldau_log_writes_total", "Writes to logs: one for each partition and turn of the loop.")
+WRITES = _counter("moldau_log_writes_total", "Writes to logs: one per partition and event loop iteration.")
 WRITE_FAILURES = _counter("moldau_log_write_failures_total", "Writes to logs that failed.")
 
 DIRECTORY_SIZE = _gauge(
     "moldau_log_directory_size_bytes", "Size of the file system of a log directory.", ("directory",)
 )
-DIRECTORY_FREE = _gauge("moldau_log_directory_free_bytes", "What is free of it for this broker's user.", ("directory",))
+DIRECTORY_FREE = _gauge(
+    "moldau_log_directory_free_bytes",
+    "Space available to the broker on the file system of a log directory.",
+    ("directory",),
+)
 
 # -- compaction
 
 DIRTIEST = _gauge(
-    "kafka_log_logcleanermanager_max_dirty_percent", "The part of the dirtiest log that waits for compaction, 0 to 100."
+    "kafka_log_logcleanermanager_max_dirty_percent", "The highest dirty ratio of a compacted log, 0 to 100."
 )
 SINCE_LOOKED = _gauge(
-    "kafka_log_logcleanermanager_time_since_last_run_ms", "Milliseconds since logs to compact were last looked for."
+    "kafka_log_logcleanermanager_time_since_last_run_ms",
+    "Milliseconds since the cleaner last looked for logs to compact.",
 )
 UNCLEANABLE = _gauge(
     "kafka_log_logcleanermanager_uncleanable_partitions_count",
-    "Logs that are not compacted at the moment, because it failed.",
+    "Logs that the cleaner currently skips because compacting them failed.",
 )
 CLEAN_TIME = _gauge("kafka_log_logcleaner_max_clean_time_secs", "How long the last round of compaction took.")
 RECOPY = _gauge("kafka_log_logcleaner_cleaner_recopy_percent", "How much of the last round's input was kept, 0 to 100.")
 BUFFER_USED = _gauge(
-    "kafka_log_logcleaner_max_buffer_utilization_percent", "How full the last round's map of keys was, 0 to 100."
+    "kafka_log_logcleaner_max_buffer_utilization_percent", "How full the offset map was in the last round, 0 to 100."
 )
 CLEAN_ROUNDS = _counter("moldau_compaction_rounds_total", "Rounds of compaction that were finished.")
 CLEAN_FAILURES = _counter("moldau_compaction_failures_total", "Rounds of compaction that failed.")
 
 # -- the process
 
-BUILD = _gauge("moldau_build_info", "1; the labels say what runs.", ("version", "kafka", "python", "loop"))
+BUILD = _gauge(
+    "moldau_build_info",
+    "Always 1; the labels give the versions and the event loop.",
+    ("version", "kafka", "python", "loop"),
+)
 CPU = _counter("process_cpu_seconds_total", "CPU time of all threads, user and system.")
-START_TIME = _gauge("process_start_time_seconds", "When the broker was started, since 1970.")
+START_TIME = _gauge("process_start_time_seconds", "Start time of the broker, in seconds since 1970.")
 RESIDENT = _gauge("process_resident_memory_bytes", "Resident memory.")
 VIRTUAL = _gauge("process_virtual_memory_bytes", "Virtual memory.")
 OPEN_FILES = _gauge("process_open_fds", "File descriptors that are open.")
 FILES_MAX = _gauge("process_max_fds", "File descriptors that may be open.")
 DISK_READ = _gauge(
-    "kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes this process had read from disks; what was cached is none."
+    "kafka_server_kafkaserver_linux_disk_read_bytes",
+    "Bytes this process has read from disk, excluding page cache hits.",
 )
-DISK_WRITTEN = _gauge("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes this process had written to disks.")
+DISK_WRITTEN = _gauge("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes this process has written to disk.")
 GC_RUNS = _counter("python_gc_collections_total", "Runs of the garbage collector, by generation.", ("generation",))
 GC_FOUND = _counter(
     "python_gc_objects_collected_total", "Objects the garbage collector freed, by generation.", ("generation",)
@@ -309,7 +322,7 @@ GC_PAUSES = Metric(
     "moldau_gc_pause_seconds",
     "histogram",
     (),
-    "How long runs of the garbage collector took, while nothing else did.",
+    "Duration of garbage collector pauses.",
 )
 
 ALL: tuple[Metric, ...] = tuple(value for value in list(globals().values()) if isinstance(value, Metric))

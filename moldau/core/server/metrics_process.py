@@ -1,4 +1,4 @@
-"""The process as metrics, by the names of Prometheus' own Python client. Linux has all of them, macOS some."""
+"""Process metrics, under the names of Prometheus' Python client. macOS provides only some of them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _PAGE = os.sysconf("SC_PAGE_SIZE")
 
 
 class Process:
-    """Made at the start, which it remembers. `loop`: the event loop's kind, for the page."""
+    """Created at startup, which it records. `loop`: the event loop implementation."""
 
     def __init__(self, loop: str) -> None:
         self._started_s = round(time.time(), 3)
@@ -31,11 +31,10 @@ class Process:
         self._paused_ns = 0
 
     def watch_garbage(self) -> None:
-        """Time the garbage collector from now on: everything stands still while it runs."""
+        """Start timing garbage collector pauses."""
         gc.callbacks.append(self._collecting)
 
     def close(self) -> None:
-        """Watch no more."""
         if self._collecting in gc.callbacks:
             gc.callbacks.remove(self._collecting)
 
@@ -43,7 +42,7 @@ class Process:
         now_ns = time.perf_counter_ns()
         if phase == "start":
             self._paused_ns = now_ns
-        elif self._paused_ns:  # else it ran already when we came
+        elif self._paused_ns:  # otherwise the collection began before the callback was added
             self._pauses.add((now_ns - self._paused_ns) // 1000)
 
     def pieces(self) -> Iterator[str]:

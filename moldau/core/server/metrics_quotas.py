@@ -1,7 +1,7 @@
-"""Clients with quotas as metrics: how fast they go, for how long they are held back. By the JMX exporter's names.
+"""Quota metrics, under the JMX exporter's names: each client's byte rate and throttle time.
 
-Numbers are those of the meters that quotas need anyway (`quotas.py`): who has no quota has no line. Nor has who did
-nothing lately, so that client ids which are made up anew do not fill the page.
+They are read from the quota meters, so clients without a quota have no series. Idle clients have none either, so that
+random client ids do not pile up.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ RESOURCES = {PRODUCE: "Produce", FETCH: "Fetch", REQUEST: "Request"}
 
 
 class Line(NamedTuple):
-    """One meter: whose it is, bytes a second (for Request: percent of a thread's time), milliseconds held back."""
+    """One meter: its labels, bytes per second (for Request, percent of a thread), and throttle time."""
 
     labels: tuple[str, str, str]
     rate: float
@@ -28,7 +28,7 @@ class Line(NamedTuple):
 
 
 class Clients:
-    """One page's look at them. `quotas`: None where there are none, or where they are not to be shown."""
+    """One scrape of the quotas. `quotas` is None if there are none or they are hidden."""
 
     def __init__(self, quotas: ClientQuotas | None, series_max: int, now_ms: int) -> None:
         self._quotas = quotas

@@ -1,4 +1,4 @@
-"""Handshakes and certificates as metrics."""
+"""TLS metrics: handshakes and certificate expiry."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 
 
 def pieces(tls: Tls) -> Iterator[str]:
-    """Of all listeners; of the certificates a line for each."""
     handshakes = tls.handshakes
     yield names.HANDSHAKES.head() + "".join(
         names.HANDSHAKES.line(count, outcome)

@@ -1,4 +1,4 @@
-"""What becomes of a `server.properties` of Apache Kafka: a verdict for each setting, and the new file. Pure."""
+"""Translates an Apache Kafka `server.properties`: a verdict for each setting, and the new file. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from moldau.core.server.configs import options
 
 ACTED_ON = "acted on"
 KEPT = "kept"  # accepted and shown, without an effect in this release
-LEFT_OUT = "left out"  # a setting of Kafka's that changes nothing here
-WRONG = "wrong"  # the start would stop
+LEFT_OUT = "left out"  # a Kafka setting without effect here
+WRONG = "wrong"  # startup would fail
 
 HIDDEN = "(hidden)"  # what may be a secret is never shown
 
 _DURABILITY = (
-    "acks=all answers once the disk has the records; moldau.durability=page-cache is Apache Kafka's behaviour."
+    "With acks=all, records are synced to disk before the response; moldau.durability=page-cache behaves like Kafka."
 )
 
 
 class Verdict(NamedTuple):
-    """One setting of the old file. `why` says what is not obvious."""
+    """The outcome for one setting of the old file. `why` is empty if it is obvious."""
 
     key: str
     value: str
@@ -34,13 +34,13 @@ class Verdict(NamedTuple):
 
 
 def verdicts(given: Mapping[str, str]) -> list[Verdict]:
-    """One for each setting, in the order of the file. Other spellings of a key become the key's own name."""
+    """One verdict per setting, in file order. Aliases are replaced by the main key."""
     known = options()
     found: list[Verdict] = []
     for key, value in given.items():
         own = kafka_keys.SPELLINGS.get(key, key)
         if own != key and own in given:
-            found.append(Verdict(key, value, LEFT_OUT, f"{own} is set too, and goes first"))
+            found.append(Verdict(key, value, LEFT_OUT, f"{own} is also set and takes precedence"))
         else:
             found.append(_verdict(known, own, value, "" if own == key else f"was {key}"))
     return found
@@ -59,24 +59,27 @@ def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> Ve
         return Verdict(key, HIDDEN, LEFT_OUT, "secrets are not copied: set it in the new file")
     if is_reference(value):
         return Verdict(
-            key, value, LEFT_OUT, "the value stands elsewhere: set it in the new file, with config.providers"
+            key,
+            value,
+            LEFT_OUT,
+            "the value comes from a config provider: set it in the new file, with config.providers",
         )
     try:
         option.parse(value)
     except ConfigError as error:
         return Verdict(key, value, WRONG, str(error))
     if option.asks_in_vain(value):
-        return Verdict(key, value, KEPT, "not acted on in this release")
+        return Verdict(key, value, KEPT, "has no effect in this release")
     return Verdict(key, value, ACTED_ON, note)
 
 
 def toml(rows: Sequence[Verdict], source: str) -> str:
-    """The settings that stay, as TOML."""
+    """The kept settings as TOML."""
     return "\n".join([*_comments(rows, source), *(f"{json.dumps(row.key)} = {_value(row)}" for row in _kept(rows)), ""])
 
 
 def properties(rows: Sequence[Verdict], source: str) -> str:
-    """The settings that stay, as Java properties."""
+    """The kept settings as Java properties."""
     return "\n".join([*_comments(rows, source), *(f"{row.key}={_escaped(row.value)}" for row in _kept(rows)), ""])
 
 
@@ -87,14 +90,17 @@ def _kept(rows: Sequence[Verdict]) -> Iterator[Verdict]:
 def _comments(rows: Sequence[Verdict], source: str) -> Iterator[str]:
     yield f"# Settings for Moldau, from {_one_line(source)}."
     yield f"# {_DURABILITY}"
-    for verdict, title in ((WRONG, "Wrong, and left out"), (LEFT_OUT, "Left out, since it changes nothing")):
+    for verdict, title in (
+        (WRONG, "Left out because they are invalid"),
+        (LEFT_OUT, "Left out because they have no effect"),
+    ):
         lines = [row for row in rows if row.verdict == verdict]
         if lines:
             yield f"# {title}:"
             yield from (f"#   {_one_line(row.key)}: {_one_line(row.why)}" for row in lines)
     idle = [row.key for row in rows if row.verdict == KEPT]
     if idle:
-        yield f"# Kept, though nothing acts on it in this release: {', '.join(idle)}"
+        yield f"# Kept, but without effect in this release: {', '.join(idle)}"
     yield ""
 
 
@@ -110,6 +116,6 @@ def _value(row: Verdict) -> str:
 
 
 def _escaped(value: str) -> str:
-    """A value as a properties file has it: one line, nothing in it begins an escape."""
+    """Escape a value for a properties file."""
     escaped = value.replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r").replace("\t", "\\t")
     return f"\\{escaped}" if escaped.startswith(" ") else escaped

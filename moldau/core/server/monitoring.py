@@ -1,10 +1,11 @@
-"""What an operator's tools see of a broker over HTTP: `/metrics`, `/livez`, `/readyz`. Off unless configured.
+"""The HTTP endpoints for monitoring. Disabled unless `moldau.metrics.listener` is set.
 
-`/livez`: the loop answers. `/readyz`: 200 while this broker serves, else 503; a JSON object says why not.
-`/readyz/replicas`: the same, but not before all its replicas were in sync once since the start. Whoever restarts
-brokers one by one may go on then. Falling behind later takes no broker away from its clients.
+    /metrics          Prometheus metrics
+    /livez            200 while the event loop responds
+    /readyz           200 while the broker can serve clients, else 503; the JSON body gives the reasons
+    /readyz/replicas  like /readyz, but only once all its replicas have been in sync since the start
 
-Never here: the numbers (`metrics.py`), HTTP itself (`http.py`).
+The last one is for rolling restarts. Falling behind later does not make a broker unready.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ JSON = "application/json"
 
 
 class Monitoring:
-    """One broker's health and numbers. `endpoint` is where they are served, None before `listen`."""
+    """`endpoint` is the address of the HTTP listener; None before `listen`."""
 
     def __init__(
         self, services: Services, connections: Connections, directories: Callable[[], list[LogDirectory]]
@@ -67,38 +68,36 @@ class Monitoring:
         self.lost: Callable[[Partition], None] = self._exporter.lost
 
     def tick(self, now_ms: int) -> None:
-        """To be called by the ticker."""
         self._meter.tick(now_ms)
         if self.endpoint is not None:
             for each in self._connections.table.ready.values():
                 each.sampling = True
 
     async def listen(self, endpoint: Endpoint) -> None:
-        """Serve there. Raises OSError."""
+        """Open the HTTP listener. Raises OSError."""
         port = await self._http.listen(endpoint.host, endpoint.port)
         self.endpoint = endpoint._replace(port=port)
         self._process.watch_garbage()
 
     def watch_cleaner(self, stats: CleanerStats) -> None:
-        """Show these figures of compaction too."""
+        """Also export compaction metrics."""
         self._disk.cleaner = stats
 
     def watch_tls(self, tls: Tls) -> None:
-        """Show its handshakes and certificates too."""
+        """Also export TLS metrics."""
         self._exporter.more = lambda: metrics_tls.pieces(tls)
 
     def close(self) -> None:
-        """Serve no more."""
         self._http.close()
         self._process.close()
 
     def why_not_ready(self) -> list[str]:
-        """What keeps this broker from serving, in words; empty when it serves."""
+        """The reasons why this broker cannot serve clients; empty if it is ready."""
         reasons = []
         if self._connections.quiescing:
             reasons.append("it is stopping")
         homes = self._services.replicas.directories
-        if homes.metadata.offline or not homes.online:  # one of several: the others serve, metrics show it
+        if homes.metadata.offline or not homes.online:  # losing one of several only shows in the metrics
             reasons += [f"the log directory {each.path} is offline" for each in homes.opened if each.offline]
         node_id = self._services.config.node_id
         registered = self._services.controller.image.brokers.get(node_id)
@@ -109,7 +108,7 @@ class Monitoring:
         return reasons
 
     def _sees(self, kind: Resource, name: str) -> bool:
-        """Whether readers of metrics are told of a topic or group: as their principal would be in an answer."""
+        """Whether `moldau.metrics.principal` may see a topic or group name."""
         authorizer = self._services.authorizer
         return authorizer is None or Visibility(authorizer, self._services.config.metrics_principal, "").sees(
             kind, name
@@ -138,9 +137,9 @@ class Monitoring:
 
 
 def replica_behind(image: ClusterImage, node_id: int) -> str:
-    """One partition with a replica here that lacks records of its leader; empty where there is none.
+    """A partition whose local replica is not in sync; empty if there is none.
 
-    New replicas of a reassignment do not count, nor do partitions without a leader, which none can follow.
+    Replicas being added by a reassignment and partitions without a leader are ignored.
     """
     for topic in image.topics_by_name.values():
         for index, each in enumerate(topic.partitions):

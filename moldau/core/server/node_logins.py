@@ -1,6 +1,6 @@
-"""How this node logs in at listeners of other nodes: TLS and SASL from the settings of the listener's name.
+"""The TLS and SASL credentials with which this node connects to other nodes.
 
-As in Kafka, a listener's name means the same on every node. The user and password are the `username` and `password` of
+As in Kafka, a listener name has the same settings on every node. The credentials are the `username` and `password` in
 the listener's JAAS configuration.
 """
 
@@ -42,7 +42,7 @@ def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, clus
 def logins_between_nodes(
     given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig
 ) -> Callable[[str], Login]:
-    """`login_at` for the links of this node. Raises ConfigError where it will need a login that it has not."""
+    """`login_at` bound to this node's settings. Raises ConfigError if required credentials are missing."""
     if needs_others(config):
         for name in filter(None, (controller_listener(config), inter_broker_listener(config, cluster))):
             login_at(name, given, config, cluster)

@@ -1,7 +1,6 @@
-"""What a service manager is told (systemd's sd_notify): ready, stopping, still alive.
+"""Reports ready, stopping and watchdog states to systemd. See sd_notify(3) and systemd.service(5).
 
-A datagram to the socket that NOTIFY_SOCKET names; without one nothing is told. A manager that does not listen harms
-nobody: what cannot be sent is dropped. Source: sd_notify(3), systemd.service(5).
+States are sent as datagrams to NOTIFY_SOCKET, if it is set. A datagram that cannot be sent is dropped.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 
 
 class Notifier:
-    """One process's line to its manager. `interval_s`: how often it wants to hear ALIVE; None for not at all."""
+    """A connection to the service manager. `interval_s`: how often to send ALIVE; None for never."""
 
     def __init__(self, address: str = "", interval_s: float | None = None) -> None:
         self.interval_s = interval_s
@@ -33,28 +32,28 @@ class Notifier:
             try:
                 self._socket.connect("\0" + address[1:] if address[0] == "@" else address)
             except OSError as error:
-                log.warning("the service manager at %s does not listen: %s", address, error.strerror)
+                log.warning("cannot connect to the service manager at %s: %s", address, error.strerror)
                 self.close()
         self._timer: asyncio.TimerHandle | None = None
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> Notifier:
-        """As the manager said; the variables are taken away, so that no child speaks in our name."""
+        """Create it from systemd's variables, and remove them so that child processes do not inherit them."""
         address, microseconds, meant = (environment.pop(name, "") for name in _VARIABLES)
         wanted = microseconds.isdigit() and int(microseconds) > 0 and meant in ("", str(pid))
-        # Twice as often as it must be, as the manual asks for.
+        # Half the watchdog timeout, as the manual recommends.
         return cls(address, int(microseconds) / 2_000_000 if wanted else None)
 
     def send(self, *states: str) -> None:
-        """Tell some of the states above, or `STATUS=words`."""
+        """Send READY, STOPPING, ALIVE or `STATUS=text`."""
         if self._socket is not None:
             try:
                 self._socket.send("\n".join(states).encode())
             except OSError as error:
-                log.info("the service manager was not told %s: %s", states[0], error.strerror)
+                log.info("cannot send %s to the service manager: %s", states[0], error.strerror)
 
     def keep_alive(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Tell ALIVE from now on, as long as the loop turns."""
+        """Send ALIVE periodically for as long as the loop runs."""
         if self._socket is not None and self.interval_s is not None:
             self.send(ALIVE)
             self._timer = loop.call_later(self.interval_s, self.keep_alive, loop)
@@ -66,7 +65,7 @@ class Notifier:
 
 
 def failed_start(error: BaseException) -> tuple[str, str]:
-    """The states for a start that failed: the errno below the error, 0 without one, and its words."""
+    """The states for a failed start: the underlying errno (0 if none) and the error message."""
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, OSError):
         cause = cause.__cause__
@@ -75,5 +74,5 @@ def failed_start(error: BaseException) -> tuple[str, str]:
 
 
 def notifier() -> Notifier:
-    """This process's own."""
+    """The notifier of this process."""
     return Notifier.from_environment(os.environ, os.getpid())

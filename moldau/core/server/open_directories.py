@@ -1,7 +1,7 @@
-"""The first part of a start: a broker's log directories, checked, formatted where they are new, opened.
+"""Checks, formats and opens a node's log directories at startup.
 
-Lives here: which directories there are, and which of them a start can do without. A directory whose disk is at fault
-is offline from the start, and the others serve; without the metadata's directory, or without any, there is no start.
+A directory with a disk fault starts offline while the others serve. Startup fails if the metadata log directory, or
+every directory, is unusable.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ log = logging.getLogger("moldau.server")
 
 
 def paths_of(config: BrokerConfig) -> tuple[list[str], str]:
-    """The log dirs, and the directory of the metadata, which may be one of them."""
+    """The log directories and the metadata log directory, which may be one of them."""
     paths = [os.path.abspath(path) for path in config.log_dirs]
     return paths, os.path.abspath(config.metadata_log_dir) if config.metadata_log_dir else paths[0]
 
 
 def formatter_of(config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]) -> storage.Formatter:
-    """What makes new directories this node's."""
+    """The formatter for this node's new directories."""
     if not founds_quorum(config):
         return storage.Formatter(files, clock, random, None)
-    # A node on its own may have no listener for controllers: nobody asks for it there.
+    # A single node may have no controller listener; its voter endpoint is then unused.
     first = next(iter(advertised_controllers(config)), None) or config.endpoints()[0]._replace(name="CONTROLLER")
     return storage.Formatter(files, clock, random, VoterEndpoint(first.name, first.host or "localhost", first.port))
 
@@ -46,7 +46,7 @@ def formatter_of(config: BrokerConfig, files: Files, clock: Clock, random: Calla
 def open_directories(
     config: BrokerConfig, formatter: storage.Formatter, make: Callable[[str], LogDirectory]
 ) -> tuple[LogDirectories, storage.Identity]:
-    """Open them all. Raises ConfigError, StorageError; what was opened is given back then."""
+    """Open all directories. Closes them again if it raises ConfigError or StorageError."""
     paths, metadata_path = paths_of(config)
     formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
     identity = storage.prepare(formatter, paths, config.node_id, config.cluster_id, metadata_path)
@@ -95,13 +95,13 @@ def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) ->
 
 
 def warn_of_homeless(image: ClusterImage, node_id: int) -> None:
-    """Say which partitions are offline because their log directory is not here."""
+    """Warn about partitions that are offline because their log directory is missing."""
     missing = homeless(image, node_id)
     if missing:
         named = ", ".join(missing[:NAMED]) + (", ..." if len(missing) > NAMED else "")
         log.warning(
-            "%d partitions are offline, their log directory is not here: %s. If it is lost for good, "
-            "`moldau cluster elect --unclean` elects new leaders; records may be lost",
+            "%d partitions are offline because their log directory is missing: %s. If it is lost for good, `moldau "
+            "cluster elect --unclean` elects new leaders; records may be lost",
             len(missing),
             named,
         )

@@ -1,6 +1,6 @@
-"""Who is at the other end of a connection, and the services of this broker.
+"""The services that all connections share, and the identity of one connection's client.
 
-Logins and the audit log need no more. `context.Context` adds what handlers ask.
+Authentication and auditing need only these; the handlers' context builds on them.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
     from moldau.security.acl import Authorizer
     from moldau.security.audit.trail import Trail
 
-ANONYMOUS = "User:ANONYMOUS"  # Kafka's name for whoever comes by a listener that asks nobody who they are
+ANONYMOUS = "User:ANONYMOUS"  # Kafka's principal for unauthenticated clients
 
 
 @dataclass(slots=True)
 class Services:
-    """What all connections share; made by the composition root."""
+    """The broker's components, as handlers see them."""
 
     config: BrokerConfig
     clock: Clock
@@ -57,16 +57,16 @@ class Services:
     fetch_sessions: FetchSessions
     authorizer: Authorizer | None = None
     audit: Trail | None = None
-    trial: Callable[[Mapping[str, str]], str | None] | None = None  # tries settings that only a broker can judge
-    quotas: ClientQuotas | None = None  # of clients; None while there are none at all, as in most brokers
-    logins: Logins | None = None  # where there is a listener with SASL
-    to_controller: ControllerChannel | None = None  # where there may be another node that decides
-    controller_table: Table | None = None  # what controllers' listeners serve, behind its guards
-    of_clients: Services | None = None  # on controllers' listeners: what holds for clients whose requests come there
+    trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker
+    quotas: ClientQuotas | None = None  # None while no client quota is defined
+    logins: Logins | None = None  # for SASL listeners
+    to_controller: ControllerChannel | None = None  # forwards requests to the active controller
+    controller_table: Table | None = None  # the guarded handlers of the controller listeners
+    of_clients: Services | None = None  # on controller listeners: the services for forwarded client requests
 
 
 class Peer:
-    """`client_id` changes with the request, `principal` with a login."""
+    """`client_id` is updated for each request, `principal` by authentication."""
 
     __slots__ = ("client_host", "client_id", "listener_name", "principal", "services")
 

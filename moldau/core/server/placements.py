@@ -1,7 +1,7 @@
-"""In which log directories this broker's replicas are, on its way to the metadata: told again until it is committed.
+"""Reports to the controller which log directory holds each replica (KIP-858), retrying until it is committed.
 
-The controller goes by it when a directory fails: a replica whose directory it does not know counts as if it were there.
-One request is out at a time, and what changes meanwhile goes with the next.
+When a directory fails, the controller treats a replica with an unknown directory as if it were there. One request is in
+flight at a time; changes that arrive meanwhile go with the next.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Placed = Mapping[tuple[bytes, int], bytes]  # directories by topic id and partit
 
 
 class Placements:
-    """See the module. `assign` tells the metadata; `soon` runs a call in a later turn of the loop."""
+    """`assign` sends the request; `soon` schedules a call for a later loop iteration."""
 
     def __init__(
         self,
@@ -37,12 +37,12 @@ class Placements:
         self._retry_at_ms: int | None = None
 
     def tell(self, placed: Placed) -> None:
-        """Replicas have their directories, or others than before."""
+        """Queue new or changed assignments."""
         self._untold.update(placed)
         self._send_soon()
 
     def tick(self, now_ms: int) -> None:
-        """Tell again what could not be told. To be called now and then."""
+        """Retry failed requests. Call periodically."""
         if self._retry_at_ms is not None and self._retry_at_ms <= now_ms:
             self._retry_at_ms = None
             self._send_soon()
@@ -59,7 +59,7 @@ class Placements:
             self._under_way = False
             if isinstance(outcome, Refusal):
                 why = outcome.message or outcome.code.name
-                log.warning("the metadata could not be told of log directories, trying again: %s", why)
+                log.warning("cannot record log directory assignments in the metadata, trying again: %s", why)
                 self._untold = {**placed, **self._untold}
                 self._retry_at_ms = self._now_ms() + RETRY_MS
             self._send_soon()

@@ -9,7 +9,7 @@ from moldau.core.base.pending import Pending
 
 
 class ProducerIds:
-    """Hands out ids one by one; asks for the next block when one is used up, and lets everyone wait for it."""
+    """Hands out ids from the current block. When it is used up, callers wait for the next block."""
 
     __slots__ = ("_allocate", "_asked", "_block", "_waiting")
 
@@ -20,7 +20,7 @@ class ProducerIds:
         self._asked = False
 
     def next(self) -> Pending[int | Refusal]:
-        """A producer id that nobody had before, or why no block of them could be had."""
+        """An unused producer id, or the error from allocating a block."""
         pending: Pending[int | Refusal] = Pending()
         if self._block:
             pending.complete(self._block.pop())

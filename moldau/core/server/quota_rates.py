@@ -1,7 +1,6 @@
-"""How fast somebody goes, and how long they have to wait: a rate over windows, and a bucket of tokens.
+"""Rate measurement for quotas: a windowed rate and a token bucket. Times are monotonic milliseconds.
 
-Pure; times are milliseconds of one monotonic clock. The formulas are Kafka's (`Rate`, `TokenBucket`, `QuotaUtils`), so
-that the same load is held back for about the same time.
+The formulas are Kafka's (`Rate`, `TokenBucket`, `QuotaUtils`), so the same load gets about the same throttle time.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from moldau.core.base.recent import Recent
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuotaConfig:
-    """Over which time quotas are counted."""
+    """The windows over which quotas are measured."""
 
     samples: int = option(
         "quota.window.num",
@@ -55,11 +54,10 @@ class WindowedRate:
         self._windows: deque[list[float]] = deque()  # [start, amount], oldest first
         self._sum = 0.0
         self._window = [0.0, 0.0]  # the newest one
-        self._fresh_until_ms = 0.0  # until then it stays the newest, and none is forgotten
-        self._held: Recent | None = None  # for how long somebody was held back; None for most
+        self._fresh_until_ms = 0.0  # until then no window starts or expires
+        self._held: Recent | None = None  # recent throttle times; None if never throttled
 
     def record(self, amount: float, now_ms: int) -> None:
-        """Something happened."""
         self._forget(now_ms)
         windows = self._windows
         if not windows or now_ms - windows[-1][0] >= self.window_ms:
@@ -70,12 +68,12 @@ class WindowedRate:
         self._sum += amount
 
     def spares(self, amount: float, limit: float, lately_ms: int) -> bool:
-        """Count an amount if the rate surely stays below the limit: in the least time, as for nearly every request.
+        """Fast path: record the amount and return True if the rate certainly stays below the limit.
 
-        So far below it a window may get what came shortly after its end: `lately_ms` need not be quite now.
+        `lately_ms` may be slightly stale: this far below the limit, counting into the previous window does no harm.
         """
         used = self._sum + amount
-        # Amounts are spread over all windows but one at least.
+        # The rate is measured over at least all windows but one.
         if lately_ms >= self._fresh_until_ms or used * 1000 > limit * self._span_ms:
             return False
         self._window[1] += amount
@@ -83,12 +81,12 @@ class WindowedRate:
         return True
 
     def use(self, amount: float, limit: float, now_ms: int) -> int:
-        """Count an amount; how long nothing must happen then."""
+        """Record an amount and return the throttle time."""
         self.record(amount, now_ms)
         return self.wait_ms(limit, now_ms)
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
-        """How long nothing must happen until the rate is the limit again; 0 if it is not above it."""
+        """The throttle time that brings the rate back to the limit; 0 if it is not above it."""
         rate = self.rate(now_ms)
         return round((rate - limit) / limit * self._elapsed_ms(now_ms)) if rate > limit else 0
 
@@ -98,22 +96,22 @@ class WindowedRate:
         return self._sum * 1000 / self._elapsed_ms(now_ms) if self._windows else 0.0
 
     def held(self, wait_ms: int, now_ms: int) -> None:
-        """Somebody is held back for so long."""
+        """Record a throttle time."""
         if self._held is None:
             self._held = Recent()
         self._held.add(wait_ms, now_ms)
 
     def held_ms(self, now_ms: int) -> float:
-        """For how long, on the average of the last minute."""
+        """The average throttle time of the last minute."""
         return 0.0 if self._held is None else self._held.average(now_ms)
 
     def idle(self, now_ms: int) -> bool:
-        """Nothing happened that still counts."""
+        """Whether all windows are empty."""
         self._forget(now_ms)
         return self._sum <= 0
 
     def _elapsed_ms(self, now_ms: int) -> float:
-        """The time that the amounts are spread over: all windows but one count from the beginning on."""
+        """The time over which the rate is measured: at least all windows but one."""
         elapsed = now_ms - self._windows[0][0]
         missing = self.samples - 1 - elapsed // self.window_ms
         if missing > 0:
@@ -126,11 +124,11 @@ class WindowedRate:
         while windows and windows[0][0] <= oldest:
             self._sum -= windows.popleft()[1]
         if not windows:
-            self._sum = 0.0  # what floats lost on the way
+            self._sum = 0.0  # reset accumulated rounding errors
 
 
 class TokenBucket:
-    """Fills with `limit` tokens a second, up to what `span_s` seconds bring; may be overdrawn (KIP-599)."""
+    """Gains `limit` tokens per second, up to `span_s` seconds' worth. May be overdrawn (KIP-599)."""
 
     __slots__ = ("_at_ms", "_span_s", "_tokens")
 
@@ -140,11 +138,10 @@ class TokenBucket:
         self._at_ms = now_ms
 
     def take(self, amount: float, limit: float, now_ms: int) -> None:
-        """Take tokens, also more than there are."""
+        """Take tokens, even if that overdraws the bucket."""
         self._tokens = self._tokens_at(limit, now_ms) - amount
 
     def overdrawn(self, limit: float, now_ms: int) -> bool:
-        """Whether more was taken than there is by now."""
         return self._tokens_at(limit, now_ms) < 0
 
     def wait_ms(self, limit: float, now_ms: int) -> int:

@@ -1,7 +1,6 @@
-"""Quotas of clients in force: which limit somebody has, how much they used, how long they are held back.
+"""Client quota enforcement: each client's limit, usage and throttle time.
 
-Who is held back is answered first, with the time in the answer, and not read from for that time (KIP-219). Never here:
-what quotas there are (`core.metadata.quotas`), and reading and pausing (sessions).
+A throttled client gets its response at once, with the throttle time, and is then muted for that time (KIP-219).
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from moldau.core.protocol.single_batch import SingleBatch
 from moldau.core.protocol.single_fetch import SingleFetch
 from moldau.core.server.quota_rates import QuotaConfig, TokenBucket, WindowedRate
 
-METERS_MAX = 10_000  # more than that, and those who did nothing lately are forgotten; where most did, all are
+METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all are
 UNREACHED = float(1 << 62)
 
 K = TypeVar("K")
@@ -28,17 +27,17 @@ M = TypeVar("M")
 
 Who = tuple[str, str]  # the user's name, and the client id
 Metered = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
-Begun = tuple[int, int]  # for how many ms the sender of a request is held back so far, and when it began, in ns
-Limit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and whose meter counts
+Begun = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
+Limit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
 
 
 class MutationQuota:
-    """What one request may still make and delete, counted in partitions (KIP-599).
+    """The controller mutation quota of one request, counted in partitions (KIP-599).
 
-    A strict one refuses what comes while the bucket is overdrawn. The other, for versions whose clients do not know
-    the refusal, lets all pass and holds the client back.
+    A strict quota rejects mutations while the bucket is overdrawn. A permissive one, for API versions without that
+    error, accepts them and throttles the client.
     """
 
     __slots__ = ("_bucket", "_now_ms", "_rate", "_strict", "wait_ms")
@@ -48,10 +47,10 @@ class MutationQuota:
         self._rate = rate
         self._now_ms = now_ms
         self._strict = strict
-        self.wait_ms = 0  # for how long to hold the client back
+        self.wait_ms = 0  # the throttle time
 
     def admit(self, partitions: int) -> Refusal | None:
-        """Count so many partitions that are about to be made or deleted, or say that they must not be."""
+        """Charge for partitions that are about to be created or deleted, or return the error."""
         bucket, rate, now_ms = self._bucket, self._rate, self._now_ms
         if bucket is None:
             return None
@@ -65,9 +64,9 @@ class MutationQuota:
 
 
 class Client:
-    """What one client's requests count for: looked up once for all of them, since each of them asks.
+    """One client's quota meters, cached across its requests.
 
-    Holds as long as `epoch` is that of its quotas, and who asks is who asked before.
+    Valid while `epoch` matches the quota manager's, and the principal and client id are unchanged.
     """
 
     __slots__ = ("_clock", "_meters", "_quotas", "client_id", "epoch", "principal", "who")
@@ -75,17 +74,17 @@ class Client:
     def __init__(self, quotas: ClientQuotas, clock: Clock, principal: str, client_id: str | None) -> None:
         self._quotas = quotas
         self._clock = clock
-        self._meters: dict[str, Metered | None] = {}  # by what they count; None where there is no limit
+        self._meters: dict[str, Metered | None] = {}  # by quota key; None if there is no limit
         self.epoch = quotas.epoch
         self.principal = principal
         self.client_id = client_id
         self.who = principal.partition(":")[2], client_id or ""
 
     def begin(self, request: Any, size: int, lately_ms: int) -> Begun | None:
-        """A request of `size` bytes is about to be decided. None when nothing more of it can count, as of most.
+        """Called before handling a request of `size` bytes. Returns None if no further accounting is needed.
 
-        The bytes of a Produce count now; a Fetch is told to read no more than its client's rate allows. `lately_ms`
-        is the time of the last tick: good enough while the client is far below its limit.
+        Charges a Produce at once, and caps a Fetch at what the client's rate allows. `lately_ms` is the time of the
+        last tick, which is accurate enough far below the limit.
         """
         held_ms = 0
         if type(request) is SingleBatch or type(request) is ProduceRequest:
@@ -109,11 +108,11 @@ class Client:
         return held_ms, perf_counter_ns()
 
     def decided(self, held_ms: int, took_ns: int) -> int:
-        """A request was decided, and its time may count. For how long to hold its client back."""
+        """Charge the handling time of a request and return the throttle time."""
         found = self._find(REQUEST) if self._quotas.timing else None
         if found is None:
             return held_ms
-        # More than a window at once nobody is held back for the time of a request, as in Kafka.
+        # As in Kafka, the request quota throttles for at most one window.
         now_ms = self._clock.monotonic_ms()
         wait_ms = min(found[1].use(took_ns * 100 / 1e9, found[0], now_ms), self._quotas.window_ms)
         if wait_ms:
@@ -127,7 +126,7 @@ class Client:
 
 
 class ClientQuotas:
-    """The limits of one set of quotas, and the meters of those who have one."""
+    """The configured quotas, and the meters of the clients they apply to."""
 
     __slots__ = (
         "_buckets",
@@ -145,15 +144,15 @@ class ClientQuotas:
         self._config = config
         self.window_ms = config.window_s * 1000
         self._quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
-        self._connection_rates: dict[str | None, float] = {}  # by address; None: of all others
+        self._connection_rates: dict[str | None, float] = {}  # by address; None is the default
         self._limits: dict[tuple[str, str, str], Limit | None] = {}
         self._meters: dict[tuple[str, str | None, str | None], WindowedRate] = {}
         self._buckets: dict[tuple[str, str | None, str | None], TokenBucket] = {}
-        self.epoch = 0  # of what was looked up: with the next one it is to be looked up again
-        self.timing = False  # somebody's time counts
+        self.epoch = 0  # incremented to invalidate cached lookups
+        self.timing = False  # whether any request quota exists
 
     def take_over(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
-        """Other quotas count from now on; whether there are any. What was used stays used."""
+        """Replace the quotas, keeping recorded usage. Returns whether there are any."""
         self._quotas = quotas
         self._connection_rates = {
             None if name is None else address_of(name): each[CONNECTION]
@@ -167,7 +166,7 @@ class ClientQuotas:
         return bool(quotas)
 
     def limit(self, key: str, user: str, client_id: str) -> Limit | None:
-        """The limit by Kafka's eight levels, user before client id, name before default."""
+        """The limit by Kafka's eight precedence levels: user before client id, name before default."""
         asked = (key, user, client_id)
         if asked not in self._limits:
             if len(self._limits) >= METERS_MAX:
@@ -176,16 +175,16 @@ class ClientQuotas:
         return self._limits[asked]
 
     def metered(self, key: str, who: Who, now_ms: int) -> Metered | None:
-        """Somebody's limit, and the meter that counts for it."""
+        """A client's limit and its meter."""
         limit = self.limit(key, *who)
         return None if limit is None else (limit[0], self._meter(limit[1], now_ms))
 
     def meters(self) -> list[tuple[tuple[str, str | None, str | None], WindowedRate]]:
-        """Everybody's at this moment: by what they count, user and client id."""
+        """All meters, by quota key, user and client id."""
         return list(self._meters.items())
 
     def may_connect(self, host: str, now_ms: int) -> bool:
-        """Whether one more connection from an address is within its rate; it counts if so."""
+        """Record a connection from `host` if it is within that address's rate; otherwise return False."""
         limit = self._connection_rates.get(host.partition("%")[0], self._connection_rates.get(None))
         if limit is None:
             return True
@@ -197,21 +196,21 @@ class ClientQuotas:
         return False
 
     def connected(self, limit: int, now_ms: int) -> int:
-        """A connection was let in, and `limit` a second may be. For how many ms it is to wait for its turn."""
+        """Record a connection against the broker-wide rate `limit`, and return its delay in ms."""
         meter = self._meter((CONNECTION, None, None), now_ms)
         meter.record(1, now_ms)
         return meter.wait_ms(limit, now_ms)
 
     def readable(self, who: Who) -> int | None:
-        """The most bytes of one Fetch: no more than all windows but one may bring, or it could never be given."""
+        """The size limit of one Fetch: the quota of all windows but one. A larger one would always be throttled."""
         limit = self.limit(FETCH, *who)
         return None if limit is None else int(limit[0] * max(1, self._config.samples - 1) * self._config.window_s)
 
     def read(self, who: Who, size: int, held_ms: int, now_ms: int) -> int:
-        """Records are about to leave to a client that is held back for `held_ms` already. For how long to hold it back.
+        """Charge a Fetch response and return the throttle time, given the `held_ms` so far.
 
-        Unless that is 0 they do not leave, and do not count. Who read nothing lately gets them whatever their size:
-        a batch larger than the rate allows must not stop its reader for good.
+        If it is not 0, the records are neither sent nor charged. An idle client gets them whatever their size, so that
+        a batch larger than the quota cannot block it forever.
         """
         limit = self.limit(FETCH, *who)
         if limit is None or held_ms:
@@ -227,7 +226,7 @@ class ClientQuotas:
         return wait_ms
 
     def mutations(self, who: Who, now_ms: int, *, strict: bool) -> MutationQuota:
-        """What somebody's request may make and delete."""
+        """The mutation quota for one request of a client."""
         limit = self.limit(MUTATION, *who)
         if limit is None:
             return MutationQuota(None, 0, now_ms, strict=strict)
@@ -269,11 +268,11 @@ class ClientQuotas:
 
 
 def _countable(limit: float) -> float:
-    """The limit as a number: Kafka takes infinity and NaN as quotas, too, and nobody reaches them."""
+    """A finite limit. Kafka also accepts infinity and NaN, which are never reached."""
     return limit if limit < UNREACHED else UNREACHED
 
 
 def _busy(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
-    """What is kept of a full store: half of it at most, so that newcomers seldom have to look through it."""
+    """The meters to keep from a full table: at most half, so that eviction is rare."""
     kept = {whose: meter for whose, meter in meters.items() if is_busy(meter)}
     return kept if len(kept) <= METERS_MAX // 2 else {}

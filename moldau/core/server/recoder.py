@@ -1,8 +1,7 @@
-"""The broker's end of the processes that look at records: made when there is work, ended when there was none for long.
+"""A pool of child processes that validate and recompress record batches, started on demand and stopped when idle.
 
-Lives here: processes, their pipes, and what is done when one dies or hangs: its jobs go to a new one, but one that
-was at work on twice is refused, since it may be what kills it. What a job means is `core.log.record_rules`'s, in what
-order batches are appended `core.replication.gate`'s. Everything runs on the loop.
+If a process dies or hangs, its jobs move to another one. A job that was running during two such failures is rejected,
+because it may be the cause. All methods run on the event loop.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ COMMAND = (sys.executable, "-m", "moldau.core.server.recoder_child")
 IDLE_S = 60.0
 HUNG_S = 30.0
 TRIES = 2
-REAP_S = 0.01  # how often a killed process is looked at until it has ended
+REAP_S = 0.01  # poll interval while waiting for a killed process
 REAP_TRIES = 500
 
 Done = Callable[[Outcome], None]
 
 
 class _Work:
-    """A job that is not done."""
+    """An unfinished job."""
 
     __slots__ = ("done", "frame", "tries")
 
@@ -45,7 +44,7 @@ class _Work:
 
 
 class Recoder:
-    """At most `processes_max` processes, each with jobs of its own. A `core.replication.gate.Recoder`."""
+    """At most `processes_max` processes, each with its own job queue."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, processes_max: int, command: tuple[str, ...] = COMMAND) -> None:
         self.loop = loop
@@ -58,14 +57,13 @@ class Recoder:
 
     @property
     def pids(self) -> list[int]:
-        """The processes that live."""
         return [each.pid for each in self._processes if each.pid is not None]
 
     def submit(self, job: Job, done: Done) -> None:
         self._give(_Work(encode_job(job), done))
 
     def close(self) -> None:
-        """End all processes; what is not done is not done."""
+        """Kill all processes and drop unfinished jobs."""
         self._closed = True
         for process in self._processes:
             process.end()
@@ -73,10 +71,7 @@ class Recoder:
         self._processes.clear()
 
     async def ended(self) -> None:
-        """After `close`: until the last process has ended, for which nobody is to wait longer than a moment.
-
-        A loop that is closed before has a process left, and says so.
-        """
+        """After `close`: wait briefly for the processes to exit, or closing the loop would warn about them."""
         for _ in range(REAP_TRIES):
             if all(process.over for process in self._ending):
                 return
@@ -93,7 +88,7 @@ class Recoder:
         least.give(work)
 
     def gone(self, process: _Process, why: str) -> None:
-        """A process ended, by itself or not."""
+        """Reassign the jobs of a process that exited or was killed."""
         if process not in self._processes:
             return
         self._processes.remove(process)
@@ -101,18 +96,18 @@ class Recoder:
         left = list(process.works)
         process.works.clear()
         if left:
-            log.warning("the process that looks at records %s; it had %d batches", why, len(left))
+            log.warning("a record validation process %s; it had %d batches", why, len(left))
             left[0].tries += 1
         for work in left:
             if work.tries < TRIES:
                 self._give(work)
             else:
-                text = "The records could not be looked at: the process that did it ended twice"
+                text = "The records could not be validated: the validation process failed twice"
                 work.done(Refusal(ErrorCode.UNKNOWN_SERVER_ERROR, text))
 
 
 class _Process(asyncio.SubprocessProtocol):
-    """One process. `works` are its jobs, the one it is at first."""
+    """One child process. `works` are its jobs, the running one first."""
 
     def __init__(self, owner: Recoder) -> None:
         self._owner = owner
@@ -132,7 +127,7 @@ class _Process(asyncio.SubprocessProtocol):
 
     @property
     def over(self) -> bool:
-        """Whether the system has told of its end, or it never began."""
+        """Whether the process has exited or never started."""
         return self._starting.done() and (self._transport is None or self._transport.get_returncode() is not None)
 
     def give(self, work: _Work) -> None:
@@ -143,7 +138,7 @@ class _Process(asyncio.SubprocessProtocol):
             self._watch()
 
     def end(self) -> None:
-        """Kill it, if it lives; nothing more is heard of it."""
+        """Kill the process and ignore its further output."""
         self._ended = True
         if self._timer is not None:
             self._timer.cancel()
@@ -156,7 +151,7 @@ class _Process(asyncio.SubprocessProtocol):
         owner = self._owner
         try:
             transport, _ = await owner.loop.subprocess_exec(
-                lambda: self, *owner.command, stderr=None, env=_environment()
+                lambda: self, *owner.command, stderr=None, env=child_environment()
             )
         except OSError as error:
             self._give_up(f"cannot be started: {error}")
@@ -174,24 +169,24 @@ class _Process(asyncio.SubprocessProtocol):
     def _write(self, frame: bytes) -> None:
         assert self._transport is not None
         stdin = cast("asyncio.WriteTransport", self._transport.get_pipe_transport(0))
-        if not stdin.is_closing():  # else its end is about to be heard of, and the job goes to another
+        if not stdin.is_closing():  # otherwise its exit is about to be reported, and the job is reassigned
             stdin.write(frame)
 
     def _watch(self) -> None:
-        """It has so long for the job it is at, or for getting one."""
+        """Restart the timeout: for the running job, or for being idle."""
         if self._timer is not None:
             self._timer.cancel()
         if self.works:
             self._timer = self._owner.loop.call_later(HUNG_S, self._give_up, "hangs")
         else:
-            self._timer = self._owner.loop.call_later(IDLE_S, self._give_up, "has nothing to do")
+            self._timer = self._owner.loop.call_later(IDLE_S, self._give_up, "is idle")
 
     def _give_up(self, why: str) -> None:
         if not self._ended:
             self.end()
             self._owner.gone(self, why)
 
-    # -- the loop's calls
+    # -- asyncio callbacks
 
     def pipe_data_received(self, _fd: int, data: bytes) -> None:
         if self._ended:
@@ -199,11 +194,11 @@ class _Process(asyncio.SubprocessProtocol):
         try:
             outcomes = self._outcomes.feed(data)
         except CorruptData as error:
-            self._give_up(f"says what nobody understands ({error})")
+            self._give_up(f"sent an invalid result ({error})")
             return
         for outcome in outcomes:
             if not self.works:
-                self._give_up("says more than it was asked")
+                self._give_up("sent more results than it had jobs")
                 return
             self.works.popleft().done(outcome)
         if outcomes and not self._ended:
@@ -211,11 +206,11 @@ class _Process(asyncio.SubprocessProtocol):
 
     def process_exited(self) -> None:
         if self._transport is not None:  # else `_start` finds out
-            self._give_up(f"ended with {self._transport.get_returncode()}")
+            self._give_up(f"exited with code {self._transport.get_returncode()}")
 
 
-def _environment() -> dict[str, str]:
-    """Ours, with the way to this very package."""
+def child_environment() -> dict[str, str]:
+    """This process's environment, with a PYTHONPATH that makes a child import this copy of Moldau."""
     home = str(Path(moldau.__file__).parent.parent)
     path = os.environ.get("PYTHONPATH")
     return {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{path}" if path else home}

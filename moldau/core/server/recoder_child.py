@@ -1,7 +1,7 @@
-"""The process that looks at records for a broker: jobs in, outcomes out, in order, until its input ends.
+"""Main module of a record validation and recompression process, which the broker starts with `python -m`.
 
-Started by `recoder.py` as `python -m moldau.core.server.recoder_child`. It is nice to the broker, and ends with it:
-an interrupt from the terminal is the broker's to hear, which may still have jobs.
+Reads jobs from stdin and writes their results to stdout in order, at low priority, until stdin closes. Ignores SIGINT,
+because the broker may still have jobs while it shuts down.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ NICENESS = 5
 
 
 def serve(jobs: BinaryIO, outcomes: BinaryIO) -> None:
-    """Do every job that comes. Raises CorruptData for what is no job."""
+    """Run jobs until the input ends. Raises CorruptData for a malformed job."""
     while (job := read_job(jobs.read)) is not None:
         outcomes.write(encode_outcome(run(job)))
         outcomes.flush()

@@ -1,7 +1,4 @@
-"""The settings page of the documentation, made from the option tables. `moldau config reference` prints it.
-
-A test holds `docs/reference/config.md` against this.
-"""
+"""Generates docs/reference/config.md from the option tables, for `moldau config reference`."""
 
 from __future__ import annotations
 
@@ -123,7 +120,7 @@ def _idle() -> dict[str, list[str]]:
 
 
 def _listed(keys: list[str]) -> str:
-    """Every key; families of many by their beginning, where no key that does something has it too."""
+    """List the keys. A large family is shown by its prefix, unless a supported key shares that prefix."""
     known = [*options(), *kafka_keys.SPELLINGS]
     families: dict[str, list[str]] = {}
     for key in keys:
@@ -139,7 +136,7 @@ def _listed(keys: list[str]) -> str:
 
 
 def _common(keys: list[str]) -> str:
-    """The parts of a key that all of them begin with, and the dot behind."""
+    """The common dotted prefix of the keys, with the final dot."""
     first, *others = [key.split(".") for key in keys]
     count = 0
     while all(count < len(parts) and parts[count] == first[count] for parts in others) and count < len(first) - 1:

@@ -1,9 +1,8 @@
-"""The answer that refuses a whole request, for any API and version: every requested key with the error beside it.
+"""Builds a response that rejects a whole request, for any API and version.
 
-Read from the declarations of the messages, so that an API that comes later needs nothing here: the error goes into the
-outermost `error_code` that the version has; where that stands in a list (per topic, partition, group, resource), the
-list is made of what the request asked for. Handlers answer as Kafka does; this is for who refuses before they are
-asked: the audit log where it cannot be written, and faults in tests.
+It works from the message declarations, so new APIs need no code here. The error goes into the outermost `error_code` of
+the version; if that is inside a list (per topic, partition, group or resource), the list gets an entry for each
+requested key. Used where a request is rejected before its handler runs: forwarding, the audit log, fault injection.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from moldau.core.protocol.schema import Field, schema_of
 
 FETCH, METADATA = 1, 3
 
-# Their outermost error is about the request as such (a fetch session, the cluster); partitions, topics have their own.
+# Their top-level error concerns the fetch session or the cluster; other errors belong on topics and partitions.
 _PER_KEY = frozenset({FETCH, METADATA})
 _OF_THE_SESSION = frozenset(
     {
@@ -27,7 +26,7 @@ _OF_THE_SESSION = frozenset(
     }
 )
 
-# One thing by several names: what a request calls it, and what the answer does.
+# Field names that mean the same in requests and responses.
 _SYNONYMS = (
     frozenset({"name", "topic", "topic_name"}),
     frozenset({"partition", "partition_index", "index", "partition_id"}),
@@ -35,8 +34,8 @@ _SYNONYMS = (
     frozenset({"user", "name"}),
 )
 CODES = ("error_code", "partition_error_code")
-WHO = "entity"  # the list that says whose quota an entry is about
-# Fields that say which thing an entry is about, the strongest first.
+WHO = "entity"  # the field that identifies a quota entry
+# Fields that identify an entry, in order of priority.
 _KEYS = (
     *("group_id", "group", "name", "topic", "topic_name", "topic_id"),
     *("partition", "partition_index", "index", "partition_id", "partition_indexes", "partitions"),
@@ -51,7 +50,7 @@ _KINDS = {
     **dict.fromkeys(("key", "coordinator_keys"), "key"),
 }
 
-# What stands beside an error is "unknown", which Kafka writes as -1.
+# Fields that Kafka sets to -1 (unknown) next to an error.
 _UNKNOWN = frozenset(
     {
         *("base_offset", "committed_offset", "high_watermark", "low_watermark", "end_offset", "offset", "timestamp"),
@@ -62,13 +61,13 @@ _REPEATED = frozenset({*_KEYS, "resource_type", "group_instance_id", "session_id
 
 
 def refusal(api: Api, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
-    """The answer to `request` that is nothing but `code`; None where this version has no place for an error."""
+    """A response to `request` that carries only `code`; None if this version has no error field."""
     answer, placed = _refused(api.response, request, version, _Why(code, message, _skips_outermost(api, request, code)))
     return answer if placed else None
 
 
 class _Why:
-    """What to write, and whether the outermost place for it is passed over."""
+    """The error to write. `inside`: skip the outermost error field."""
 
     __slots__ = ("code", "inside", "message")
 
@@ -83,7 +82,7 @@ def _skips_outermost(api: Api, request: Any, code: ErrorCode) -> bool:
 
 
 def _refused(cls: type[Any], asked: Any, version: int, why: _Why) -> tuple[Any, bool]:
-    """A struct of the answer made from the part of the request it answers, and whether it holds the error."""
+    """Build a response struct for a part of the request. Also returns whether it carries the error."""
     answer = cls()
     fields = {field.name: field for field in schema_of(cls).fields if field.versions.covers(version)}
     _copy(answer, fields, asked)
@@ -108,20 +107,20 @@ def _refused(cls: type[Any], asked: Any, version: int, why: _Why) -> tuple[Any, 
 
 
 def _entries(field: Field, asked: Any, version: int, why: _Why) -> list[Any] | None:
-    """One list of the answer, an entry for each key that the request asks for; None for a list without errors."""
+    """One response list, with an entry for each requested key; None if its entries have no error field."""
     item = field.item
     if item is None or item.struct is None or not _has_error(item.struct, version):
         return None
     found = _wanted(asked, _kind_of_struct(item.struct, version), version)
     if found is None:
-        return [_refused(item.struct, item.struct(), version, why)[0]]  # nobody asked for its keys (log directories)
+        return [_refused(item.struct, item.struct(), version, why)[0]]  # keys not in the request (log directories)
     return [_entry(item.struct, each, version, why, is_struct=is_struct) for each, is_struct in found]
 
 
 def _wanted(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | None:
-    """What a request asks for of one kind, and whether it is a struct; None where it has no list of it.
+    """The requested items of one kind, each with whether it is a struct; None if the request has no such list.
 
-    Entries without a kind are told by their place: they answer every list.
+    Response entries without a key are matched by position, so they answer every list.
     """
     found: list[tuple[Any, bool]] | None = None
     inside: list[Any] = []
@@ -150,7 +149,7 @@ def _entry(cls: type[Any], asked: Any, version: int, why: _Why, *, is_struct: bo
 
 
 def _copy(answer: Any, fields: dict[str, Field], asked: Any) -> None:
-    """What the answer repeats of the question."""
+    """Copy the fields that the response echoes from the request."""
     given = {field.name for field in schema_of(type(asked)).fields if field.item is None and field.struct is None}
     for name, field in fields.items():
         if name == WHO and field.item is not None and field.item.struct is not None and hasattr(asked, WHO):
@@ -165,7 +164,7 @@ def _copy(answer: Any, fields: dict[str, Field], asked: Any) -> None:
 
 
 def _nothing_to_read(answer: Any, fields: dict[str, Field]) -> None:
-    """Records that are not there are none, not null: some readers do not take null."""
+    """Use empty records instead of null, which some clients reject."""
     for field in fields.values():
         if field.type == "records":
             setattr(answer, field.name, b"")
@@ -190,7 +189,7 @@ def _kind_of_struct(cls: type[Any], version: int) -> str:
 
 
 def _kind(field: Field) -> str:
-    """What the entries of a list of plain values are."""
+    """The kind of key in a list of plain values."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
     if entity in _KIND_OF_ENTITY:
         return _KIND_OF_ENTITY[entity]

@@ -1,6 +1,6 @@
-"""Which handler serves which API: what is registered here is what is served and advertised.
+"""Maps APIs to their handlers. Exactly the registered APIs are supported and advertised.
 
-Codecs are made at first use of an (API, version), so that a start compiles nothing.
+Codecs are compiled on first use of an (API, version), to keep startup fast.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ FETCH = 1
 FETCH_BY_ID_SINCE = 13
 
 _HANDLERS: dict[ListenerKind, dict[int, Handler]] = {kind: {} for kind in ListenerKind}
-# What makes the decoder of a handler that reads its requests in a way of its own.
+# Decoder factories of handlers that decode their requests in a special way.
 _DECODERS: WeakKeyDictionary[Handler, MakeDecoder] = WeakKeyDictionary()
 _BY_REQUEST = {api.request: api for api in APIS.values()}
 
 
 class Endpoint:
-    """One (API, version), ready to serve: decode, handle, encode."""
+    """The decoder, handler and encoder of one (API, version)."""
 
     __slots__ = (
         "_has_throttle",
@@ -59,7 +59,7 @@ class Endpoint:
         self.api = api
         self.version = version
         self.serve_by(handle)
-        # Only an answer that can hold records can hold slices of files; all others are plain bytes, and `encode`.
+        # Only Fetch responses can contain file slices; all others are encoded to bytes by `encode`.
         chunks = api.key == FETCH
         self.encode: Callable[[Any], bytes] | None = None if chunks else codec.encoder(api.response, version)
         self.encode_chunks: Callable[[Any], list[Any]] = single_fetch.chunk_encoder(version) if chunks else list
@@ -74,12 +74,12 @@ class Endpoint:
         self.times: deque[int] = deque(maxlen=0)
 
     def serve_by(self, handle: Handler) -> None:
-        """Have requests read and answered by `handle`."""
+        """Set the handler and its decoder."""
         self.handle = handle
         self.decode = _DECODERS.get(handle, codec.decoder)(self.api.request, self.version)
 
     def count(self, counts: AnswerCounts) -> None:
-        """Have `counts` see the answers as they are encoded. Refusals of Produce count themselves."""
+        """Count responses in `counts` as they are encoded. Produce errors are counted by the partitions."""
         self.times = counts.times
         if isinstance(counts, FetchCounts):
             self.encode_chunks = counts.counting_chunks(self.encode_chunks, by_id=self.version >= FETCH_BY_ID_SINCE)
@@ -87,16 +87,16 @@ class Endpoint:
             self.encode = counts.counting(self.encode, self.api.response)
 
     def tells_throttle(self, answer: Any) -> bool:
-        """Whether an answer has a place for the time that its client is held back.
+        """Whether a throttle time can be set in this response.
 
-        Of those that are encoded already only Produce's are read back for it: the others are large, and kept for many.
+        Of the already encoded responses only Produce is decoded again for that: the others are large and cached.
         """
         return self._has_throttle and (
             type(answer) is self.api.response or (type(answer) is bytes and self.api.key == PRODUCE)
         )
 
     def throttled(self, answer: Any, wait_ms: int) -> Any:
-        """The answer, and in it that its client is held back for `wait_ms`."""
+        """A copy of the response with the throttle time set."""
         if type(answer) is bytes:
             answer = codec.decoder(self.api.response, self.version)(answer, 0, len(answer))[0]
         else:
@@ -105,10 +105,10 @@ class Endpoint:
         return answer
 
     def timed(self) -> Endpoint:
-        """This endpoint for one request, which is timed from now until its answer is encoded."""
+        """A copy of this endpoint that times one request, from now until its response is encoded."""
         self.sampling = False
         once = copy(self)
-        # Whole requests: their answers are left to `encode`.
+        # Use the generic decoder: fast-path requests would bypass `encode`.
         once.decode = codec.decoder(self.api.request, self.version)
         if self.encode is None:
             once.encode_chunks = timing(self.encode_chunks, self.times)
@@ -118,9 +118,9 @@ class Endpoint:
 
 
 def handles(request: type[Any], only_on: ListenerKind | None = None) -> Callable[[Handler], Handler]:
-    """Register the decorated function as the handler of `request`'s API, wherever Kafka serves it.
+    """Register the decorated function as the handler of `request`'s API, on the listeners where Kafka serves it.
 
-    `only_on`: where brokers and controllers mean different things by it, which of the two this one is for.
+    `only_on`: the listener kind, for an API that brokers and controllers handle differently.
     """
 
     def register(handler: Handler) -> Handler:
@@ -135,7 +135,7 @@ def handles(request: type[Any], only_on: ListenerKind | None = None) -> Callable
 
 
 def reads(make_decoder: MakeDecoder) -> HandlerT:
-    """Have the decorated handler's requests read by what `make_decoder` gives for a message and a version."""
+    """Give the decorated handler its own request decoder, created by `make_decoder(message, version)`."""
 
     def register(handler: Handler) -> Handler:
         _DECODERS[handler] = make_decoder
@@ -145,7 +145,7 @@ def reads(make_decoder: MakeDecoder) -> HandlerT:
 
 
 def load(kind: ListenerKind = ListenerKind.BROKER) -> dict[int, Api]:
-    """Import every handler file; returns the APIs that are served by such a listener, by key."""
+    """Import all handler modules and return the APIs of this listener kind, by key."""
     _import_handlers()
     return {key: APIS[key] for key in sorted(_HANDLERS[kind])}
 
@@ -157,7 +157,7 @@ def _import_handlers() -> None:
 
 
 class Table:
-    """What the listeners of one kind serve: endpoints by `api_key << 16 | version`, made at first use."""
+    """The endpoints of one listener kind by `api_key << 16 | version`, created on first use."""
 
     __slots__ = ("_handlers", "apis", "counts", "kind", "ready")
 
@@ -169,7 +169,7 @@ class Table:
         self.counts = {key: FetchCounts() if key == FETCH else AnswerCounts() for key in self.apis}
 
     def resolve(self, key: int, version: int) -> Endpoint | None:
-        """The endpoint, or None for an API or version that is not served."""
+        """The endpoint, or None for an unsupported API or version."""
         api = self.apis.get(key)
         if api is None or not api.speaks(version):
             return None
@@ -179,23 +179,23 @@ class Table:
         return endpoint
 
     def flexible_request(self, key: int, version: int) -> bool:
-        """Whether a request of a served API has the flexible header in a version that may not be served."""
+        """Whether a request has the flexible header, even in an unsupported version."""
         return key in self.apis and self.apis[key].flexible_request(version)
 
     def handler(self, key: int) -> Handler:
-        """The handler of a served API."""
+        """The current handler of an API, with its wrappers."""
         return self._handlers[key]
 
     def own_handler(self, key: int) -> Handler:
-        """The same without what was put before it."""
+        """The registered handler, without wrappers."""
         return _HANDLERS[self.kind][key]
 
     def remove(self, key: int) -> None:
-        """Serve an API no longer, nor advertise it. To be called before anything is served."""
+        """Stop supporting and advertising an API. Call before the first request."""
         del self.apis[key], self._handlers[key], self.counts[key]
 
     def put_handler(self, key: int, handler: Handler) -> None:
-        """Have another handler serve an API from its next request on (faults in tests)."""
+        """Replace an API's handler, from its next request on."""
         self._handlers[key] = handler
         for place, endpoint in self.ready.items():
             if place >> 16 == key:

@@ -1,4 +1,4 @@
-"""A broker as a process: loop, signals, the one line that says `ready`, the exit code."""
+"""Runs a broker as a process: event loop, signals, the `ready` line and the exit code."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ EXIT_OK = 0
 EXIT_FAILED = 1
 
 
-LOOK_S = 0.1  # how often a start that is told to stop is looked at
-NOTE_S = 0.5  # how often a supervised broker looks whether its note is still true
+LOOK_S = 0.1  # poll interval while interrupting a start
+NOTE_S = 0.5  # how often a supervised broker refreshes its note for the supervisor
 
 log = logging.getLogger("moldau.server")
 
 
 def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = None) -> int:
-    """Run a broker with `settings` (texts by Kafka's key) until SIGTERM or SIGINT; returns the exit code.
+    """Run a broker until SIGTERM or SIGINT and return the exit code. `settings` are strings under Kafka's keys.
 
-    `report` is a supervisor's: it is told when the broker serves, in the place of the line that says so.
-    Raises ConfigError and StorageError for what cannot be started; nothing was changed on the disk then, but for
-    a fresh directory that may have been formatted.
+    A supervisor passes `report`, which is called instead of printing the `ready` line. Raises ConfigError or
+    StorageError if the broker cannot start; the disk is then unchanged, except that a new directory may have been
+    formatted.
     """
     configs = configs_from(settings)
     broker = configs.broker
@@ -50,23 +50,20 @@ def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = No
 
 
 def _warn_of_left_out(config: BrokerConfig) -> None:
-    """Brokers that ran beside this one may have partitions that nobody serves now."""
+    """Warn if brokers of an earlier `--brokers N` run still own partitions."""
     from moldau.core.server.side_by_side import left_out
 
     found = left_out(config, 1)
     if found is not None:
         log.warning(
-            "%s holds %s of broker %d: unless that runs by itself, --brokers %d starts it beside this one",
+            "%s holds %s of broker %d: unless that broker runs separately, start with --brokers %d",
             *(found.path, found.partition, found.broker_id, found.broker_id - config.node_id + 1),
         )
 
 
 def serve_side_by_side(settings: Mapping[str, str], count: int) -> int:
-    """Run several brokers of one cluster, as `serve` does one: on one machine each core may have its own.
-
-    Raises ConfigError.
-    """
-    # A single broker does not wait for these.
+    """Run `count` brokers of one cluster as child processes, to use several cores. Raises ConfigError."""
+    # Imported here to keep the startup of a single broker fast.
     from moldau.core.server.ended import tell_of_end
     from moldau.core.server.side_by_side import check_for_left_out, cluster_id_of, settings_side_by_side
     from moldau.core.server.supervisor import Supervised, supervise
@@ -81,7 +78,7 @@ def serve_side_by_side(settings: Mapping[str, str], count: int) -> int:
 
 
 def _say_ready(config: BrokerConfig, addresses: str) -> None:
-    """The line that scripts wait for, whatever the log's level."""
+    """Print the line that scripts wait for, whatever the log level."""
     ready = f"moldau is ready: {addresses}"
     if config.log_format == "json":
         ready = logs.json_line("INFO", ready, broker=config.node_id)
@@ -96,7 +93,7 @@ def _run(configs: Configs, report: Callable[[str], None] | None) -> int:
 
 
 def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
-    """The loop that `moldau.event.loop` asks for; uvloop where it exists unless told otherwise."""
+    """The event loop that `moldau.event.loop` selects. `auto` prefers uvloop."""
     if name in ("auto", "uvloop"):
         try:
             import uvloop
@@ -115,7 +112,7 @@ async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    if not os.isatty(0):  # a terminal that closes ends the broker in it, as ever
+    if not os.isatty(0):  # in a terminal, SIGHUP still ends the broker
         loop.add_signal_handler(signal.SIGHUP, broker.reload)
     try:
         if not await _started(broker, stop):
@@ -151,7 +148,7 @@ async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
 
 
 def _keep_note(broker: Broker, report: Callable[[str], None], last: str | None) -> None:
-    """Let the supervisor know whom to tell if this process dies."""
+    """Keep the supervisor informed of what it needs to fence this broker after a crash."""
     from moldau.core.server.ended import note_of
 
     note = note_of(broker.member.life.epoch, broker.member.other_controller)
@@ -161,7 +158,7 @@ def _keep_note(broker: Broker, report: Callable[[str], None], last: str | None) 
 
 
 async def _started(broker: Broker, stop: asyncio.Event) -> bool:
-    """Whether the start came to its end. One that waits for other nodes ends when it is told to stop.
+    """Start the broker. Returns False if `stop` is set while it waits for other nodes.
 
     Raises StorageError if the node fails while it waits.
     """

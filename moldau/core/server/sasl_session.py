@@ -1,6 +1,6 @@
-"""A connection of a SASL listener: until somebody is proven to be there, nothing but ApiVersions and SASL is served.
+"""A connection on a SASL listener: only ApiVersions and SASL are allowed until the client has authenticated.
 
-The gate is the table of endpoints: shut, it knows three APIs; open, it is everybody's, at no cost for a request.
+The gate swaps the connection's dispatch table, so authenticated requests pay nothing for it.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("moldau.server")
 
-# A client's name and tags, with a message of the largest size behind them.
+# Room for a request header (client id and tags) on top of the largest SASL message.
 HEADER_BYTES_MAX = 64 * KIB
 SASL_HANDSHAKE_KEY = 17
 SASL_AUTHENTICATE_KEY = 36
 
 
 class Gate(Table):
-    """The endpoints that one connection may use for now, out of everybody's."""
+    """The dispatch table of a connection that is not authenticated."""
 
     __slots__ = ("_authentication", "_everybody")
 
@@ -41,10 +41,10 @@ class Gate(Table):
         self._everybody = everybody
         self._authentication = authentication
         self.apis = everybody.apis
-        self.ready = {}  # stays empty: every request is looked at
+        self.ready = {}  # stays empty, so that every request goes through `resolve`
 
     def resolve(self, key: int, version: int) -> Endpoint | None:
-        """The endpoint, or None for what is not served before it is known who asks."""
+        """The endpoint, or None if the request is not allowed in the current SASL state."""
         state = self._authentication.dialogue.state
         if state is State.FAILED:
             return None
@@ -58,14 +58,12 @@ class Gate(Table):
 
     @property
     def api_versions_allowed(self) -> bool:
-        """Whether its client may still ask what is served: once, before the handshake."""
+        """ApiVersions is allowed once, before the handshake."""
         authentication = self._authentication
         return not authentication.api_versions_requested and authentication.dialogue.state is State.HANDSHAKE
 
 
 class SaslSession(Session):
-    """See the module."""
-
     __slots__ = ("_authentication", "_connected_ms", "_gate", "_settings")
 
     def __init__(self, connections: Connections, listener_name: str, settings: SaslSettings) -> None:
@@ -90,10 +88,10 @@ class SaslSession(Session):
         super().connection_lost(error)
 
     def overdue(self, now_ms: int) -> str:
-        """See `Session`. Who says nothing has no right to a place that others need."""
+        """Also times out a client that does not authenticate, so that it cannot hold a connection slot."""
         unknown = self._authentication is not None and not self._authentication.proven
         if unknown and now_ms - self._connected_ms > self._connections.services.config.frame_stall_timeout_ms:
-            return "it has not logged in"
+            return "it did not authenticate in time"
         return super().overdue(now_ms)
 
     def _open_gate(self) -> None:
@@ -103,15 +101,15 @@ class SaslSession(Session):
         self._table = self._gate
 
     def _session_over(self) -> None:
-        """Its client has not renewed it in time. Until it does nothing but SASL is served.
+        """The client did not re-authenticate in time: allow only SASL until it does.
 
-        What was asked before is still answered, as in Kafka: a client whose JoinGroup waits gets the answer to its
-        SaslHandshake only behind that of the JoinGroup. A Fetch would go on reading for somebody whose right has ended.
-        It never waits that long for a client that renews in time (`Authentication.bounded`).
+        Earlier requests still get their responses, as in Kafka: a SaslHandshake may be queued after a waiting
+        JoinGroup. A waiting Fetch would keep reading without valid credentials, so it closes the connection. That never
+        hits a client that re-authenticates in time, because its waits are capped.
         """
         self._shut_gate()
         if any(endpoint is not None and endpoint.api.key == FETCH for _, _, endpoint in self._answers.queue):
-            log.info("closing %s: its SASL session has ended, and a Fetch is still waiting", self.peer_host)
+            log.info("closing %s: its SASL session expired while a Fetch was waiting", self.peer_host)
             self.close()
 
     def _decide(self, view: memoryview, start: int, end: int) -> None:
@@ -122,38 +120,38 @@ class SaslSession(Session):
             super()._decide(view, start, end)
 
     def _refuse_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
-        """A version of ApiVersions that is not served is answered, and does not count."""
+        """An unsupported ApiVersions version gets a response and does not use up the one allowed request."""
         gated = self._table is self._gate
         if gated and key == API_VERSIONS_KEY and not self._gate.api_versions_allowed:
-            self._log_and_finish(CloseConnection("ApiVersions came again before it was known who asks"))
+            self._log_and_finish(CloseConnection("ApiVersions was repeated before authentication"))
             return
         super()._refuse_version(key, version, correlation, frame)
         if gated and key == API_VERSIONS_KEY and self._authentication is not None:
             self._authentication.api_versions_requested = False
 
     def _why_refused(self, key: int, version: int) -> str:
-        """See `Session`. What is served after a login is named, with what its client has to do."""
+        """For a request that only needs authentication, the reason says what the client must do."""
         api = self._connections.table.apis.get(key)
         if self._table is not self._gate or api is None or not api.speaks(version):
             return super()._why_refused(key, version)
         if self._authentication is not None and self._authentication.proven:
-            return f"{api.name} came after its SASL session had ended, and before it was renewed"
+            return f"{api.name} was sent after the SASL session expired, without re-authentication"
         return (
-            f"{api.name} came before a SASL login, which listener {self.listener_name} requires: "
-            "the client needs security.protocol and sasl.mechanism"
+            f"{api.name} was sent before SASL authentication, which listener {self.listener_name} requires: the "
+            "client needs security.protocol and sasl.mechanism"
         )
 
     def _reserve_memory(self) -> None:
-        """Who is not known yet may not fill memory."""
+        """Limits the memory that an unauthenticated client can use."""
         unfinished = self._unfinished
         if unfinished is not None and self._table is self._gate:
             limit = self._settings.token_bytes_max + HEADER_BYTES_MAX
             if unfinished.filled > limit:
-                raise CorruptData(f"more than {limit} bytes came before it was known who sends them")
+                raise CorruptData(f"a request of more than {limit} bytes was sent before authentication")
         super()._reserve_memory()
 
     def _raw_token(self, authentication: Authentication, token: bytes) -> None:
-        """After SaslHandshake v0 there are no headers, and no place for an error: a failure closes, later."""
+        """After SaslHandshake v0 there are no headers or error codes: a failure closes the connection after a delay."""
         try:
             outcome = authentication.step(token)
         except OutOfTurn as error:
@@ -162,7 +160,7 @@ class SaslSession(Session):
 
         def answered(outcome: Outcome) -> None:
             if isinstance(outcome, AuthenticationFailed):
-                log.info("%s on %s could not prove who it is: %s", self.peer_host, self.listener_name, outcome)
+                log.info("%s on %s failed to authenticate: %s", self.peer_host, self.listener_name, outcome)
                 authentication.later(lambda: self._hang_up("authentication failed"))
             elif not self._closed:
                 self._outbox.write(SIZE.pack(len(outcome[0])) + outcome[0])

@@ -1,7 +1,7 @@
-"""The options of TLS and SASL, and what they come to for one listener.
+"""SASL settings, under Kafka's names, and the per-listener overrides of SASL and TLS settings.
 
-A key may be given for one listener (`listener.name.inside.sasl.enabled.mechanisms`), and some for one mechanism of it
-(`listener.name.inside.plain.sasl.jaas.config`); the most particular one counts. Names are Kafka's. Never here: files.
+A key can be set for one listener (`listener.name.inside.sasl.enabled.mechanisms`), and some for one of its mechanisms
+(`listener.name.inside.plain.sasl.jaas.config`). The most specific one wins.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ JAAS = "sasl.jaas.config"
 REAUTH = "connections.max.reauth.ms"
 _OF_THE_BROKER = ("connection.failed.authentication.delay.ms", "moldau.sasl.max.failures.per.ip")
 ENABLED = "sasl.enabled.mechanisms"
-# How the names of Kafka's settings of type PASSWORD end.
+# Suffixes of Kafka's settings of type PASSWORD.
 _SECRETS = (
     *(JAAS, ".password", ".passphrase", ".keystore.key", ".certificate.chain", ".truststore.certificates"),
     *(".secret", ".secret.key", ".master.key"),
@@ -34,7 +34,7 @@ _SECRETS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SecurityConfig:
-    """What holds for every listener that has nothing of its own."""
+    """Defaults for all SASL listeners."""
 
     mechanisms: tuple[str, ...] = option(
         ENABLED,
@@ -66,14 +66,14 @@ class SecurityConfig:
         0,
         at_least=0,
         at_most=INT_MAX,
-        doc="The maximum number of failed logins per address and minute. Further logins are refused without a check; 0:"
-        " no limit.",
+        doc="The maximum number of failed logins per address and minute. Further logins are rejected without a "
+        "check; 0: no limit.",
     )
 
 
 @dataclass(frozen=True, slots=True)
 class SaslSettings:
-    """What one SASL listener asks for. `plain_users` are secrets: nothing may show them."""
+    """The effective settings of one SASL listener. `plain_users` holds passwords and must never be shown."""
 
     mechanisms: tuple[str, ...]
     plain_users: Mapping[str, str]
@@ -95,7 +95,7 @@ def _jaas_problem(text: str) -> str | None:
 
 
 def listener_options(keys: Iterable[str]) -> dict[str, Option]:
-    """An option for each of `keys` that is a setting of TLS or SASL for one listener, which we act on."""
+    """The options for those of `keys` that are supported per-listener TLS or SASL settings."""
     found: dict[str, Option] = {}
     rows, bearer_rows = {**table(SecurityConfig), **table(TlsConfig)}, bearer_config.rows()
     for key in keys:
@@ -117,12 +117,12 @@ def listener_options(keys: Iterable[str]) -> dict[str, Option]:
 
 
 def is_secret(key: str) -> bool:
-    """Whether nothing may show the value of a setting."""
+    """Whether a setting's value must never be shown."""
     return key.endswith(_SECRETS)
 
 
 def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
-    """What `given` asks of a SASL listener. Raises ConfigError."""
+    """The effective settings of a SASL listener. Raises ConfigError."""
     name = listener.lower()
 
     def value(key: str, mechanism: str = "") -> str | None:
@@ -139,16 +139,16 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
     assert isinstance(mechanisms, tuple)
     strange = [each for each in mechanisms if each not in MECHANISMS]
     if strange or not mechanisms:
-        kerberos = "; Kerberos (GSSAPI, the default of Kafka) is not offered" if "GSSAPI" in strange else ""
+        kerberos = "; Kerberos (GSSAPI, the default of Kafka) is not supported" if "GSSAPI" in strange else ""
         raise ConfigError(
-            f"listener {listener} has {ENABLED}={','.join(mechanisms)}: this release serves {', '.join(MECHANISMS)}"
+            f"listener {listener} has {ENABLED}={','.join(mechanisms)}: this release supports {', '.join(MECHANISMS)}"
             + kerberos
         )
     users: dict[str, str] = {}
     if PLAIN in mechanisms:
         key = f"{PREFIX}{name}.plain.{JAAS}"
         if key not in given:
-            raise ConfigError(f"listener {listener} has PLAIN among {ENABLED}, but nobody gave {key}")
+            raise ConfigError(f"listener {listener} has PLAIN in {ENABLED}, but {key} is not set")
         problem = _jaas_problem(given[key])
         if problem is not None:
             raise ConfigError(f"{key}: {problem}")

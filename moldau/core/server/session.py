@@ -1,14 +1,11 @@
-"""One connection: frames in, answers out in the order of their requests.
+"""One client connection: reads request frames, dispatches them, and sends the responses in request order.
 
-Requests are decided in the call that received them. An answer that waits (long poll, join, sync) does not stop
-the next ones from being decided; theirs are held behind it, up to a bound, then reading pauses. So does it
-while the peer does not take its answers, or while the budget for unfinished frames is used up.
+A request is handled in the call that received it. A pending response (long poll, join, sync) does not block later
+requests; their responses are queued up to a limit, and then reading pauses. Reading also pauses while the client is not
+reading its responses, or while the receive budget is used up.
 
-After something that cannot be answered (a frame that is none, an API that is not served, acks=0 that failed)
-nothing more is decided, and the connection closes once all that was asked before is answered.
-
-Never here: what a request means (handlers), the order of answers (`answers.py`), what quotas cost a client
-(`throttling.py`), how bytes leave (`core.net.outbox`).
+After an error that no response can carry (a malformed frame, an unsupported API, a failed acks=0 produce), no more
+requests are handled, and the connection closes once all earlier responses are sent.
 """
 
 from __future__ import annotations
@@ -37,8 +34,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 SIZE_BYTES = SIZE.size
-HEAVY_MS = 20  # who takes more of the loop at once is not read from for as long: the others have at least half of it
-TURN_MAX = 256  # requests of one connection that are decided before others have their turn
+HEAVY_MS = 20  # a request that blocks the loop this long mutes its connection equally long, leaving others half
+TURN_MAX = 256  # requests handled for one connection before yielding to the others
 _unpack_size = SIZE.unpack_from
 _unpack_head = HEAD.unpack_from
 HEAD_BYTES = HEAD.size
@@ -49,7 +46,7 @@ class NoAnswer:
 
 
 class CloseConnection(MoldauError):
-    """The connection cannot go on: Kafka's way to refuse where no answer can carry the error."""
+    """Close the connection: Kafka's way to reject a request when no response can carry the error."""
 
 
 NO_ANSWER = NoAnswer()
@@ -90,18 +87,18 @@ class Session(asyncio.BufferedProtocol):
         self._outbox: Outbox
         self._unfinished: Unfinished | None = None
         self._awaits_memory = False  # the unfinished frame waits for room in the budget
-        self._backlog = b""  # whole and partial frames that came while reading was about to pause
+        self._backlog = b""  # frames received but not handled when reading paused
         self._headers = HeaderReader()
-        self._mutes = 0  # quotas that it went beyond and whose time is not over
+        self._mutes = 0  # active throttle timers
         self._paused = False
         self._admitted = False
-        self._closed = False  # nothing more is decided
-        self._finishing = False  # the connection closes once all is answered
+        self._closed = False  # no more requests are handled
+        self._finishing = False  # close once all responses are sent
         self._last_progress = (0, 0)
         self.peer_host = ""
         self.last_active_ms = 0
 
-    # -- the loop's calls
+    # -- asyncio callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport) or hasattr(transport, "pause_reading")
@@ -133,11 +130,11 @@ class Session(asyncio.BufferedProtocol):
         self._mute(self._connections.connection_delay_ms())
 
     def login_succeeded(self, principal: str) -> None:
-        """The connection itself proved who is there. Raises PermissionError while nobody may come in."""
+        """A TLS certificate authenticated the client. Raises PermissionError while the audit log blocks logins."""
         logins.tls_login_succeeded(self._ctx, principal)
 
     def login_failed(self, why: str) -> None:
-        """The connection itself should have proved who is there, and did not."""
+        """TLS client authentication failed."""
         logins.login_failed(self._ctx, "TLS", why)
 
     def connection_lost(self, _error: Exception | None) -> None:
@@ -155,7 +152,7 @@ class Session(asyncio.BufferedProtocol):
         return unfinished.view()
 
     def buffer_updated(self, size: int) -> None:
-        """The border that no error of receiving or deciding passes."""
+        """No error from receiving or handling a request propagates beyond this method."""
         try:
             if self._unfinished is None:
                 self._receive(self._connections.pool.shared_view, size)
@@ -168,17 +165,17 @@ class Session(asyncio.BufferedProtocol):
             self._abort()
 
     def missing(self) -> int:
-        """How many bytes of a half-sent request are still to come."""
+        """The number of bytes still missing from a partly received request."""
         return self._unfinished.missing if self._unfinished is not None else 0
 
     def eof_received(self) -> bool:
         self._closed = True
-        return False  # half-closed connections are closed: nobody reads the answers of ours that way
+        return False  # half-closed connections are not supported
 
     # -- receiving
 
     def _receive(self, view: memoryview, end: int) -> None:
-        """Cut whole frames from `view` and decide them; what is left becomes an `Unfinished`."""
+        """Handle the complete frames in `view` and buffer a trailing partial one."""
         at = 0
         connections, answers, outbox = self._connections, self._answers, self._outbox
         self.last_active_ms = connections.now_ms
@@ -239,7 +236,7 @@ class Session(asyncio.BufferedProtocol):
             self._connections.pool.budget.wait(self._memory_freed)
 
     def _memory_freed(self) -> bool:
-        """Bytes came back to the budget: whether they are enough to go on."""
+        """Called when the receive budget has room again. Returns whether it is enough to continue."""
         if self._unfinished is not None and not self._unfinished.reserve():
             return False
         self._awaits_memory = False
@@ -247,16 +244,16 @@ class Session(asyncio.BufferedProtocol):
         return True
 
     def _postpone(self, rest: memoryview) -> None:
-        """Stop reading; what came already waits."""
+        """Pause reading and keep the unprocessed bytes for later."""
         if rest:
             self._backlog = bytes(rest)
             self._connections.pool.charge(len(rest))
         self._pause()
 
-    # -- deciding
+    # -- dispatch
 
     def _decide(self, view: memoryview, start: int, end: int) -> None:
-        """Decode one request, have it handled, and send or queue its answer."""
+        """Decode and handle one request, then send or queue its response."""
         if start + HEAD_BYTES > end:
             raise CorruptData("a request shorter than its header")
         key, version, correlation = _unpack_head(view, start)
@@ -299,7 +296,7 @@ class Session(asyncio.BufferedProtocol):
         self._answers.give(answer, correlation, endpoint)
 
     def _refused(self, endpoint: Endpoint, code: ErrorCode, message: str | None) -> Any:
-        """An answer that is nothing but an error, where the API has a place for it; else the connection closes."""
+        """An error-only response, if the API has a top-level error code; otherwise closes the connection."""
         if not endpoint.has_error_code:
             self._finish()
             return NO_ANSWER
@@ -310,7 +307,7 @@ class Session(asyncio.BufferedProtocol):
         return answer
 
     def _refuse_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
-        """Kafka answers only ApiVersions of an unknown version (with version 0 and error 35); all else closes."""
+        """As in Kafka: ApiVersions gets a v0 response with UNSUPPORTED_VERSION; other APIs close the connection."""
         if key != API_VERSIONS_KEY:
             self._log_and_finish(CloseConnection(self._why_refused(key, version)))
             return
@@ -323,13 +320,13 @@ class Session(asyncio.BufferedProtocol):
         self._answers.give(answer, correlation, oldest)
 
     def _why_refused(self, key: int, version: int) -> str:
-        """Why a request cannot be served, for the log."""
-        return f"API {key} version {version} is not served"
+        """Why a request is rejected, for the log."""
+        return f"API {key} version {version} is not supported"
 
-    # -- pauses
+    # -- throttling
 
     def _mute(self, wait_ms: int) -> None:
-        """Read nothing for a while; what was asked is answered."""
+        """Stop reading for `wait_ms`; responses are still sent."""
         if wait_ms > 0 and not self._closed:
             self._mutes += 1
             self._pause()
@@ -343,7 +340,7 @@ class Session(asyncio.BufferedProtocol):
     # -- backpressure
 
     def _must_wait(self) -> bool:
-        """Whether the next request has to wait: the peer takes no answers, or too many are held."""
+        """Whether the next request must wait: throttling, shutdown, or too many unsent or queued responses."""
         connections = self._connections
         if self._outbox.waiting or connections.quiescing or self._mutes:
             return True
@@ -356,14 +353,14 @@ class Session(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     def _resume_reading(self) -> None:
-        """Less waits than before: go on, or make an end."""
+        """Responses were sent: resume reading, or finish closing."""
         if self._finishing:
             self._finish()
         elif self._paused:
             self._resume_if_clear()
 
     def _resume_if_clear(self) -> None:
-        """Go on with what came before reading paused, then read again."""
+        """If nothing blocks it, handle the backlog and resume reading."""
         if not self._paused or self._closed or self._awaits_memory or self._must_wait():
             return
         self._paused = False
@@ -382,24 +379,23 @@ class Session(asyncio.BufferedProtocol):
         self.last_active_ms = self._connections.now_ms
         self._transport.resume_reading()
 
-    # -- ends
+    # -- closing
 
     def quiesce(self) -> None:
-        """Decide nothing more; what was decided is still answered."""
+        """Stop handling requests; those in progress still get their responses."""
         self._pause()
 
     @property
     def has_unsent_answers(self) -> bool:
-        """Answers were given that the peer has not taken."""
         return self._answers.due or bool(self._outbox.waiting)
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of answers in memory: waiting, held behind one that waits, or not taken."""
+        """Bytes of pending, queued and unsent responses."""
         return self._answers.held_bytes + self._answers.waiting_bytes + self._outbox.waiting_bytes
 
     def overdue(self, now_ms: int) -> str:
-        """Why the connection is to be ended by now; empty when it is not."""
+        """Why the connection has timed out; empty if it has not."""
         config = self._connections.services.config
         stall_ms, idle_ms = config.frame_stall_timeout_ms, config.connections_max_idle_ms
         progress = self._outbox.progress
@@ -412,13 +408,13 @@ class Session(asyncio.BufferedProtocol):
             if silent_ms > stall_ms:
                 return "its request stalled"
             if unfinished.too_slow(now_ms, stall_ms):
-                return "its request comes too slowly while others wait for room"
+                return "its request arrives too slowly while other connections wait for memory"
         if self._finishing and silent_ms > stall_ms:
-            return "its last answers were not taken"
-        return "it was silent" if 0 <= idle_ms < silent_ms else ""
+            return "it did not read its last responses"
+        return "it was idle for longer than connections.max.idle.ms" if 0 <= idle_ms < silent_ms else ""
 
     def close(self) -> None:
-        """End the connection from our side, whatever waits."""
+        """Close the connection without waiting for pending responses."""
         self._closed = True
         self._answers.send_due()
         self._answers.closed = True
@@ -426,12 +422,12 @@ class Session(asyncio.BufferedProtocol):
         self._transport.close()
 
     def drop(self) -> None:
-        """End the connection and free at once what it holds."""
+        """Abort the connection and free its memory at once."""
         self._abort()
         self._free_resources()
 
     def _hang_up(self, why: str) -> None:
-        """A handler's wish, some time after its request."""
+        """Close the connection on behalf of a handler that has already returned."""
         if not self._closed:
             self._log_and_finish(CloseConnection(why))
 
@@ -440,7 +436,7 @@ class Session(asyncio.BufferedProtocol):
         self._finish()
 
     def _finish(self) -> None:
-        """Decide nothing more; close once what was decided is answered and taken."""
+        """Stop handling requests, and close once all responses are sent."""
         self._closed = True
         self._drop_input()
         if self._answers.queue or self._outbox.waiting:
@@ -456,7 +452,7 @@ class Session(asyncio.BufferedProtocol):
         self._transport.abort()
 
     def _drop_input(self) -> None:
-        """What came and was not decided is not looked at any more."""
+        """Discard received bytes that were not handled."""
         pool = self._connections.pool
         if self._awaits_memory:
             self._awaits_memory = False
@@ -469,7 +465,6 @@ class Session(asyncio.BufferedProtocol):
             self._backlog = b""
 
     def _free_resources(self) -> None:
-        """Free everything that is held."""
         self._outbox.close()
         self._drop_input()
         self._answers.close()

@@ -1,15 +1,12 @@
-"""Where a broker's settings come from: flags, environment, files; one mapping of key to text comes out.
+"""Merges a broker's settings from flags, environment variables and files into one mapping of strings.
 
     flags  >  MOLDAU_...  >  KAFKA_...  >  files (a later one over an earlier one)  >  defaults of a mode
 
-Files are Java properties, or TOML when their name ends in .toml (dotted keys are Kafka's keys; a key that
-is the beginning of another is quoted: "max.connections.per.ip" = 5).
+Files are Java properties, or TOML if their name ends in .toml. In TOML, a key that is a prefix of another must be
+quoted: "max.connections.per.ip" = 5.
 
-How variables are named and read: `variables.py`.
-
-A key that neither the option tables nor Kafka know stops the start, and so does an impossible value: everything that
-is wrong is said at once. A key of Kafka's that we do not act on is a warning, and so is one in a file that resembles no
-setting: plug-ins of Kafka's have theirs there. What a value means is not decided here.
+Unknown keys and invalid values are errors, and are all reported together. A Kafka setting without effect is a warning.
+So is a key in a properties file that resembles no setting, because Kafka plugins keep their settings there.
 """
 
 from __future__ import annotations
@@ -27,15 +24,12 @@ from moldau.core.base.text import decode_text
 from moldau.core.server import jaas_file, kafka_keys, variables
 from moldau.core.server.config_providers import CredentialsAway, Providers
 from moldau.core.server.security_config import listener_options
-from moldau.core.server.variables import key_of_variable
-
-__all__ = ["Given", "Settings", "kafka_variables", "key_of_variable", "load", "read_file"]
 
 
 class Given(NamedTuple):
-    """One setting as somebody gave it. `source` is for people: a file, a variable, a flag.
+    """A setting's raw value. `source` names its file, variable or flag, for messages.
 
-    `of_kafka`: from a properties file, where plug-ins of Kafka's have settings too.
+    `of_kafka`: it comes from a properties file, which may also hold settings of Kafka plugins.
     """
 
     text: str
@@ -45,10 +39,7 @@ class Given(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """`values`: keys of the option tables only, each value checked. `sources`: who gave them, in the words of `Given`.
-
-    `warnings`: sentences for the user.
-    """
+    """The validated `values` of known settings, the `sources` they came from, and `warnings` for the user."""
 
     values: dict[str, str]
     warnings: list[str] = field(default_factory=list)
@@ -64,9 +55,9 @@ def load(
     mode: Mapping[str, str],
     offline: bool = False,
 ) -> Settings:
-    """Everything that was given, by precedence. Raises ConfigError, a line for each thing that is wrong.
+    """Merge all sources by precedence. Raises ConfigError with one line per problem.
 
-    `offline`: no broker starts with them, so they may refer to secrets that systemd has only for its unit.
+    `offline`: no broker is being started, so references to systemd credentials need not resolve.
     """
     warnings: list[str] = []
     layers: list[Mapping[str, Given]] = [{key: Given(text, "this mode") for key, text in mode.items()}]
@@ -79,7 +70,7 @@ def load(
     layers.insert(0, _from_jaas_file(environment, layers, warnings))
     options = {**options, **listener_options(key for layer in layers for key in layer)}
     warnings += [
-        f"{given.source}: all users of this machine see it in the list of processes; a file or a variable is better"
+        f"{given.source}: other users of this machine can see it in the process list; use a file or a variable instead"
         for key, given in flags.items()
         if key in options and options[key].secret
     ]
@@ -89,7 +80,7 @@ def load(
     sources: dict[str, str] = {}
     problems: list[str] = []
     for layer in layers:
-        # Within one layer the option's own name wins over its other spellings; across layers the later layer does.
+        # Within a layer the main key wins over its aliases; across layers the later layer wins.
         for key, given in _spelled(options, layer).items():
             try:
                 try:
@@ -110,7 +101,7 @@ def load(
 
 
 def read_file(path: str) -> dict[str, str]:
-    """The pairs of one config file. Raises ConfigError when it cannot be read or is broken."""
+    """The settings in one config file. Raises ConfigError if it is unreadable or malformed."""
     try:
         raw = Path(path).read_bytes()
     except OSError as error:
@@ -128,7 +119,7 @@ def _is_toml(path: str) -> bool:
 
 
 def kafka_variables(options: Mapping[str, Option], environment: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
-    """What KAFKA_ variables set, as text by key, and sentences about those that set nothing."""
+    """The settings from KAFKA_ variables, and warnings about the ignored variables."""
     warnings: list[str] = []
     found = _from_kafka_environment(options, environment, warnings)
     return {key: given.text for key, given in found.items()}, warnings
@@ -150,7 +141,7 @@ def _text(key: str, value: object) -> str:
         return "true" if value else "false"
     if isinstance(value, (str, int, float)):
         return str(value)
-    raise ValueError(f"{key} is neither text, number, boolean nor a list of them")
+    raise ValueError(f"{key} must be a string, a number, a boolean or a list of them")
 
 
 def _from_kafka_environment(
@@ -174,7 +165,7 @@ def _from_jaas_file(
     environment: Mapping[str, str], layers: Sequence[Mapping[str, Given]], warnings: list[str]
 ) -> dict[str, Given]:
     path = jaas_file.path_in(environment)
-    # Also those of other nodes, at which this one logs in.
+    # Includes the listeners that this node connects to on other nodes.
     keys = "listeners", "controller.listener.names", "inter.broker.listener.name"
     given = (next((layer[key].text for layer in reversed(layers) if key in layer), "") for key in keys)
     listeners = ",".join(filter(None, given))
@@ -189,7 +180,7 @@ def _from_jaas_file(
 
 
 def _spelled(options: Mapping[str, Option], layer: Mapping[str, Given]) -> dict[str, Given]:
-    """The layer with other spellings turned into the option's own name, which goes first."""
+    """The layer with aliases replaced by the main key, which wins if both are set."""
     given = dict(layer)
     for spelling, key in kafka_keys.SPELLINGS.items():
         if spelling in given and spelling not in options and key in options:
@@ -198,30 +189,30 @@ def _spelled(options: Mapping[str, Option], layer: Mapping[str, Given]) -> dict[
 
 
 def _check(options: Mapping[str, Option], key: str, given: Given, warnings: list[str]) -> None:
-    """Raises ConfigError when a setting cannot be; what only changes nothing is a warning."""
+    """Raises ConfigError for an invalid setting; adds a warning for one without effect."""
     option = options.get(key)
     if option is None:
         warnings += _idle(options, key, given)
         return
     option.parse(given.text)
     if option.asks_in_vain(given.text):
-        warnings.append(f"{given.source}: {key} is accepted, but Moldau does not act on it yet")
+        warnings.append(f"{given.source}: {key} is accepted, but has no effect in this release")
     doubt = option.doubts(given.text)
     if doubt is not None:
         warnings.append(f"{given.source}: {key}: {doubt}")
 
 
 def _idle(options: Mapping[str, Option], key: str, given: Given) -> list[str]:
-    """What to say of a key that we do not have. Raises ConfigError when it is a mistake."""
+    """Warnings for a key that has no option. Raises ConfigError if it is probably a mistake."""
     if key == kafka_keys.PROVIDERS or key.startswith(f"{kafka_keys.PROVIDERS}."):
         return []
     if kafka_keys.is_kafkas(key):
-        return [f"{given.source}: {key} is a setting of Kafka's that changes nothing: {kafka_keys.reason(key)}"]
-    from moldau.core.server.misplaced import belongs_to  # brings every option table: not for `serve --help`
+        return [f"{given.source}: {key} is a Kafka setting that has no effect: {kafka_keys.reason(key)}"]
+    from moldau.core.server.configs import belongs_to  # imports every option table: too slow for `serve --help`
 
     close, home = kafka_keys.resembled(options, key), belongs_to(key)
     if close is None and given.of_kafka and not key.startswith("moldau."):
-        return [f"{given.source}: {key} changes nothing: {home or 'neither Kafka nor Moldau has such a setting'}"]
+        return [f"{given.source}: {key} has no effect: {home or 'neither Kafka nor Moldau has such a setting'}"]
     if home is not None:
-        raise ConfigError(f"{key} is {home}, not one of a broker's")
+        raise ConfigError(f"{key} is {home}, not a broker setting")
     raise ConfigError(f"unknown setting {key}" + (f" (did you mean {close}?)" if close else ""))

@@ -1,12 +1,11 @@
-"""The settings of several brokers on one machine, made from those of one.
+"""Derives the settings of several brokers on one machine (`moldau serve --brokers N`) from those of one.
 
-    port P             shared: clients find the cluster here, whichever broker answers
-    port P + 1         the controller of the first broker
-    port P + 2, ...    each broker's own; metadata sends clients there
+    port P             shared bootstrap port: any of the brokers accepts
+    port P + 1         the first broker's controller listener
+    port P + 2, ...    each broker's own port, advertised in metadata
 
-Only the first broker is a controller: more of them on one machine would fail together. Its directories are the given
-ones, so that a broker that ran alone goes on as the first. The others have directories beside them, named with their
-node id. Never here: processes (`supervisor.py`).
+Only the first broker is a controller, since controllers on one machine would fail together. It uses the configured
+directories, so a former single broker continues as the first. The others append their node id to the paths.
 """
 
 from __future__ import annotations
@@ -34,16 +33,16 @@ PROTOCOLS = "listener.security.protocol.map"
 
 
 def settings_side_by_side(settings: Mapping[str, str], count: int, cluster_id: str) -> list[dict[str, str]]:
-    """The settings of each broker, the first one's first. Raises ConfigError."""
+    """The settings of each broker, in node id order. Raises ConfigError."""
     if not 1 <= count <= BROKERS_MAX:
         raise ConfigError(f"--brokers is {count}: expected a number from 1 to {BROKERS_MAX}")
     configs = configs_from(settings)
     config = configs.broker
     if BROKER not in config.process_roles:
-        raise ConfigError("--brokers is for nodes that are brokers: process.roles says controller only")
+        raise ConfigError("--brokers needs the broker role, but process.roles is controller only")
     shared = config.endpoints()
     if any(endpoint.port == 0 for endpoint in shared):
-        raise ConfigError("--brokers needs a listener with a port: further ones are counted from it")
+        raise ConfigError("--brokers needs a listener with a fixed port: the other ports are derived from it")
     common = {
         "broker.rack": socket.gethostname(),
         "inter.broker.listener.name": inter_broker_listener(config, configs.cluster),
@@ -58,23 +57,23 @@ def settings_side_by_side(settings: Mapping[str, str], count: int, cluster_id: s
 
 
 def _controllers(config: BrokerConfig, first: Endpoint) -> list[Endpoint]:
-    """Where the controller of this machine listens; nowhere if others are the controllers. Raises ConfigError.
+    """This machine's controller listeners; empty if the controllers run elsewhere. Raises ConfigError.
 
-    A listener that nobody asked for is for this machine only.
+    If none is configured, the default one is bound to loopback.
     """
     if CONTROLLER not in config.process_roles:
         return []
     named = config.controller_endpoints()
     if not named and any(config.protocol(endpoint.name) != PLAINTEXT for endpoint in config.endpoints()):
         raise ConfigError(
-            "--brokers with TLS or logins needs a listener for controllers: add CONTROLLER://HOST:PORT to listeners, "
+            "--brokers with TLS or SASL needs a controller listener: add CONTROLLER://HOST:PORT to listeners, "
             "controller.listener.names=CONTROLLER, and its protocol to listener.security.protocol.map"
         )
     return named or [Endpoint(CONTROLLERS, "127.0.0.1", first.port + 1)]
 
 
 def _one(config: BrokerConfig, common: Mapping[str, str], controllers: list[Endpoint], number: int) -> dict[str, str]:
-    """The settings of the broker with this number, from 0 on."""
+    """The settings of broker `number`, counted from 0."""
     node_id = config.node_id + number
     own = [endpoint._replace(port=endpoint.port + 2 + number) for endpoint in config.endpoints()]
     advertised = config.advertised()
@@ -109,7 +108,7 @@ def _reachable(config: BrokerConfig, endpoint: Endpoint) -> str:
 
 
 def _beside(config: BrokerConfig, common: Mapping[str, str], node_id: int, number: int) -> dict[str, str]:
-    """What no two brokers can have together. One console shows all of them."""
+    """The directories and ports that brokers cannot share. Only the first broker runs the console."""
     found = {
         "moldau.console.listener": "",
         "log.dirs": ",".join(f"{os.path.abspath(path)}-{node_id}" for path in config.log_dirs),
@@ -125,7 +124,7 @@ def _beside(config: BrokerConfig, common: Mapping[str, str], node_id: int, numbe
 
 
 def cluster_id_of(config: BrokerConfig) -> str:
-    """The id that the cluster has by its settings or the first broker's directory, or a new one. Raises ConfigError."""
+    """The cluster id from the settings or the first broker's directory, or a new one. Raises ConfigError."""
     if config.cluster_id:
         return config.cluster_id
     for path in config.log_dirs:
@@ -136,7 +135,7 @@ def cluster_id_of(config: BrokerConfig) -> str:
 
 
 class LeftOut(NamedTuple):
-    """A broker beside the given ones that has a partition, and where."""
+    """A broker that would not be started although it owns a partition."""
 
     broker_id: int
     path: str
@@ -144,9 +143,9 @@ class LeftOut(NamedTuple):
 
 
 def left_out(config: BrokerConfig, count: int) -> LeftOut | None:
-    """The last broker beside the `count` given ones that still has partitions. Raises ConfigError.
+    """The highest broker beyond the first `count` that still owns partitions. Raises ConfigError.
 
-    What it has the metadata says: a partition without records has no directory yet, and one that moved still has one.
+    This reads the metadata, because an empty partition has no directory yet and a moved one may still have one.
     """
     places = {
         id: path
@@ -168,7 +167,7 @@ def left_out(config: BrokerConfig, count: int) -> LeftOut | None:
 
 
 def check_for_left_out(config: BrokerConfig, count: int) -> None:
-    """Raises ConfigError where a broker would be missing that still has partitions."""
+    """Raises ConfigError if a broker that still owns partitions would not be started."""
     found = left_out(config, count)
     if found is not None:
         raise ConfigError(
@@ -178,7 +177,7 @@ def check_for_left_out(config: BrokerConfig, count: int) -> None:
 
 
 def _meta(path: str) -> MetaProperties | None:
-    """Whose directory it is; None for a new one. Raises ConfigError."""
+    """A directory's meta.properties; None for a new directory. Raises ConfigError."""
     try:
         with open(f"{path}/{META_FILE}", "rb") as file:
             return decode_meta_properties(file.read())
@@ -198,5 +197,5 @@ def _check_ports(made: list[dict[str, str]], shared: list[Endpoint]) -> None:
     if twice:
         raise ConfigError(
             f"--brokers {len(made)}: port {twice[0]} would be needed twice. Each listener needs the {len(made) + 1} "
-            "ports behind its own"
+            "ports after its own"
         )

@@ -1,10 +1,8 @@
-"""Whether a broker whose disk is full has itself fenced, so that the other replicas go on without it. Pure.
+"""Decides whether a broker with a full disk asks to be fenced, so that the other replicas continue without it.
 
-As a leader it would refuse records, and as a follower hold up their acknowledgement. Fenced, it still hears of deleted
-topics and records, which make room. It stays, or returns, where the cluster would be worse off without it: the disks
-of all replicas tend to fill together, and somebody has to serve reads and deletions then.
-
-Never here: how a broker asks for that (`life_cycle.py`), and when a disk counts as full (`core.log.reserve`).
+As a leader it would reject records, and as a follower it would delay acknowledgements. While fenced it still applies
+topic and record deletions, which free space. It stays unfenced, or returns, if the cluster would be worse off without
+it: the disks of all replicas tend to fill together, and some broker must still serve reads and deletions.
 """
 
 from __future__ import annotations
@@ -17,42 +15,42 @@ from moldau.core.metadata.partition_change import TopicSettings, rules_of
 
 log = logging.getLogger("moldau.server")
 
-# Replicas whose disks fill at the same moment go one after the other: each sees whether enough are left.
+# Replicas whose disks fill at the same time are fenced one by one, so that each sees whether enough remain.
 APART_MS = 500
 
-IsFull = Callable[[str, int], bool]  # whether the disk of a replica is, by topic and partition
+IsFull = Callable[[str, int], bool]  # whether a replica's disk is full, by topic and partition
 
 
 class StandingAside:
-    """See the module. `look` is to be called often while some disk is full, `has_room` while none is."""
+    """Call `evaluate` often while a disk is full, and `reset` while none is. `wanted` is the result."""
 
     def __init__(self, broker_id: int, settings: TopicSettings, is_full: IsFull) -> None:
         self._me = broker_id
         self._settings = settings
         self._is_full = is_full
         self.wanted = False
-        self._due_ms: int | None = None  # when its turn comes, since it holds others up
-        self._seen: tuple[int, int] | None = None  # what was judged last: the metadata's offset, and the full disks
+        self._due_ms: int | None = None  # when this broker's turn to be fenced comes
+        self._seen: tuple[int, int] | None = None  # metadata offset and number of full disks at the last evaluation
 
     def has_room(self) -> None:
-        """No disk is full."""
         if self.wanted:
             log.info("there is free space again: this broker returns to the cluster")
         self.wanted, self._due_ms, self._seen = False, None, None
 
     def look(self, image: ClusterImage, full_disks: int, now_ms: int) -> None:
-        """So many disks are full."""
         if self._seen != (image.offset, full_disks):
             self._seen = (image.offset, full_disks)
             self._judge(image, now_ms)
         if self._due_ms is not None and now_ms >= self._due_ms:
-            log.warning("the disk is full: this broker is fenced until there is free space, and other replicas go on")
+            log.warning(
+                "the disk is full: fencing this broker until there is free space, so that other replicas take over"
+            )
             self.wanted, self._due_ms = True, None
 
     def _judge(self, image: ClusterImage, now_ms: int) -> None:
         if any(self._is_needed(each) for topic in image.topics_by_id.values() for each in topic.partitions):
             if self.wanted:
-                log.warning("the disk is still full, but some partition has no other leader: this broker returns")
+                log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")
             self.wanted, self._due_ms = False, None
         elif not self.wanted:
             turn = self._turn(image)
@@ -70,7 +68,7 @@ class StandingAside:
         return partition.isr == (self._me,)
 
     def _turn(self, image: ClusterImage) -> int | None:
-        """How many replicas may go before this one. None: its going helps no partition, or stops one that has room."""
+        """How many replicas go before this one. None if fencing helps no partition, or stops a healthy one."""
         turn = None
         for topic in image.topics_by_id.values():
             least = rules_of(image, topic, self._settings).min_in_sync

@@ -1,7 +1,6 @@
-"""What a bug report needs of a broker's process and no client can ask for: threads, tasks, disks, settings.
+"""Process diagnostics for a bug report: threads, tasks, directories and settings.
 
-Lives here: the description, as plain values. Stacks name code and lines, never values. Of a setting that may hold a
-secret only its name is shown, so is that of one that nobody knows.
+Stacks contain code locations but no values. The values of secret and unknown settings are hidden.
 """
 
 from __future__ import annotations
@@ -27,7 +26,6 @@ TASKS_MAX = 1000
 
 
 def process_state(configs: Configs, directories: LogDirectories, loop: asyncio.AbstractEventLoop) -> dict[str, object]:
-    """Everything the module names."""
     return {
         "settings": shown_settings(configs.given),
         "threads": _threads(),
@@ -37,7 +35,7 @@ def process_state(configs: Configs, directories: LogDirectories, loop: asyncio.A
 
 
 def shown_settings(given: Mapping[str, str]) -> dict[str, str]:
-    """Settings for eyes that may not see secrets."""
+    """The settings with secret and unknown values hidden."""
     known = {**options(), **listener_options(given)}
     return {
         key: text if key in known and not known[key].secret and not is_secret(key) else HIDDEN
@@ -59,7 +57,7 @@ def _threads() -> dict[str, list[str]]:
 
 
 def _tasks(loop: asyncio.AbstractEventLoop) -> dict[str, int]:
-    """How many tasks wait where."""
+    """The number of tasks waiting at each code location."""
     found: Counter[str] = Counter()
     for task in list(asyncio.all_tasks(loop))[:TASKS_MAX]:
         stack = task.get_stack(limit=1)

@@ -1,7 +1,4 @@
-"""One line of the broker's log every so often: that it is alive, and what it did since the last one.
-
-It keeps no counters of its own and adds nothing to a request: it looks at numbers that are there anyway.
-"""
+"""Logs a periodic status line with connections, partitions and appended records. Adds no cost to requests."""
 
 from __future__ import annotations
 
@@ -13,7 +10,7 @@ log = logging.getLogger("moldau.server")
 
 
 class Status(NamedTuple):
-    """`appended`: grows by one with each record, and goes on when a log is deleted."""
+    """`appended`: the total number of records, which does not decrease when a log is deleted."""
 
     connections: int
     partitions: int
@@ -21,7 +18,7 @@ class Status(NamedTuple):
 
 
 class StatusLog:
-    """Call `tick` with monotonic time; it asks for the status when a line is due. An interval of 0: never."""
+    """Call `tick` with monotonic time. An interval of 0 disables the line."""
 
     def __init__(self, interval_ms: int, look: Callable[[], Status]) -> None:
         self._interval_ms = interval_ms

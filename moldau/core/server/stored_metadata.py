@@ -1,6 +1,6 @@
-"""The cluster as a directory has it, for who looks at it before a node starts. Nothing is changed there.
+"""Reads the cluster metadata from a directory without starting a node or changing anything.
 
-A node loads its metadata more strictly: it may not carry on what is damaged. Here the intact part is enough.
+Unlike a starting node, it tolerates damage and uses the intact prefix.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from moldau.core.quorum.snapshot import SnapshotStore
 
 
 def stored_image(files: Files, directory: str) -> ClusterImage:
-    """The cluster by all that is stored, committed or not. `directory` has the metadata; without any it is empty."""
+    """The image of all stored records, committed or not. Empty if `directory` has no metadata log."""
     place = f"{directory}/{partition_directory(CLUSTER_METADATA, 0)}"
     loader = Loader(ClusterImage())
     with contextlib.suppress(CorruptData):

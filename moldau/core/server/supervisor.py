@@ -1,8 +1,7 @@
-"""Several brokers of one machine, each a process, under one that looks after them.
+"""Supervises several broker processes on one machine.
 
-One that dies is started again, and the controller is told at once. A stop ends all of them. A broker that cannot even
-start ends the others, as its error would end a single one. Never here: what the brokers' settings are
-(`side_by_side.py`), how the controller is told (`ended.py`), and anything of a broker.
+A broker that dies is restarted, and the controller is notified at once. A stop signal stops all of them. If a broker
+fails before it was ever ready, all are stopped, just as a single broker would exit.
 """
 
 from __future__ import annotations
@@ -17,6 +16,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from moldau.core.server.first_process import reap
 from moldau.core.server.notify import ALIVE, READY, STOPPING, notifier
 
 log = logging.getLogger("moldau.supervisor")
@@ -24,18 +24,17 @@ log = logging.getLogger("moldau.supervisor")
 LOOK_S = 0.05
 AGAIN_FIRST_S, AGAIN_MOST_S = 0.2, 10.0
 LAST_S = 10.0  # how long the first broker waits for the others to stop
-STEADY_S = 60.0  # who ran for so long is started again at once
+STEADY_S = 60.0  # running this long resets the restart backoff
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 STOPS = (signal.SIGTERM, signal.SIGINT)
 READ_BYTES = 65536
 
 
 class Supervised(NamedTuple):
-    """One broker.
+    """One broker to supervise.
 
-    `run` runs it until its end, and gives the exit status. It calls its argument once it serves, with a note of one
-    line, and again for a newer note. When it dies, `died` gets the last one, unless that is empty, in a process of its
-    own.
+    `run` runs it and returns the exit status. It calls its argument with a one-line note once it is ready, and whenever
+    the note changes. If it dies, `died` is called in a new process with the last note, unless that is empty.
     """
 
     id: int
@@ -50,15 +49,15 @@ class _Child:
         self.broker = broker
         self.pid = 0
         self.ready = False
-        self.was_ready = False  # in this process or one before it
+        self.was_ready = False  # at any time, including before a restart
         self.started = 0.0
         self.due = 0.0
         self._wait_s = 0.0
         self._reports = -1
-        self._said = b""  # its last note, and the beginning of the next
+        self._said = b""  # its last complete note, and any partial next one
 
     def fork(self) -> bool:
-        """Begin its process; True in that process."""
+        """Fork its process. Returns True in the child."""
         reading, writing = os.pipe()
         parent = os.getpid()
         self.pid = os.fork()
@@ -69,19 +68,19 @@ class _Child:
             return False
         os.close(reading)
         self._reports = writing
-        if sys.platform == "linux":  # a broker without its supervisor would be in the way of the next one
+        if sys.platform == "linux":  # an orphaned broker would block the next start
             ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
             if os.getppid() != parent:
                 os.kill(os.getpid(), signal.SIGTERM)
         return True
 
     def report(self, note: str) -> None:
-        """In its process: it serves."""
-        with contextlib.suppress(BrokenPipeError):  # the supervisor has gone: so does this process
+        """In the child: report readiness and the current note."""
+        with contextlib.suppress(BrokenPipeError):  # the supervisor is gone, and this process is about to exit
             os.write(self._reports, f"{note}\n".encode())
 
     def look(self) -> None:
-        """Whether it has said that it serves, and what else."""
+        """Read its readiness and latest note from the pipe."""
         if self.pid:
             with contextlib.suppress(BlockingIOError):
                 lines = (self._said + os.read(self._reports, READ_BYTES)).split(b"\n")
@@ -90,18 +89,18 @@ class _Child:
                 self.was_ready |= self.ready
 
     def mourn(self) -> None:
-        """It has died: pass its last note on. The supervisor waits for no network."""
+        """Call `died` with its last note, in a new process so that the supervisor never blocks on the network."""
         note = self._said.rpartition(b"\n")[0].decode()
         if note and not os.fork():
             try:
                 self.broker.died(note)
             except Exception:
-                log.exception("the end of broker %d could not be told", self.broker.id)
+                log.exception("could not notify the controller that broker %d has exited", self.broker.id)
             finally:
                 os._exit(0)
 
     def ended(self) -> float:
-        """Its process is gone; how long to wait for the next one."""
+        """Record its exit and return the delay before the restart."""
         self.look()
         os.close(self._reports)
         steady = time.monotonic() - self.started > STEADY_S
@@ -111,14 +110,14 @@ class _Child:
 
 
 def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> int:
-    """Run every broker until SIGTERM or SIGINT; the exit status. No thread may run yet.
+    """Run all brokers until SIGTERM or SIGINT and return the exit status. No thread may be running.
 
-    `say_ready` is called once all of them serve. The first one is stopped last: the others need its controller until
-    then. A terminal that closes ends them, as it ends a single broker.
+    `say_ready` is called once all are ready. The first broker is stopped last, because the others need its controller.
+    Closing the terminal stops them, as it does a single broker.
     """
     stops = {*STOPS, signal.SIGHUP} if os.isatty(0) else {*STOPS}
     watched = {*STOPS, signal.SIGHUP, signal.SIGCHLD}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # what comes from now on waits for `sigtimedwait`
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigtimedwait`
     tell = notifier()
     children = [_Child(broker) for broker in brokers]
     stopping = last_told = said = False
@@ -148,15 +147,16 @@ def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> i
             tell.send(STOPPING, "STATUS=stopping")
         elif heard is not None and heard.si_signo == signal.SIGHUP and not stopping:
             _pass_on(children, signal.SIGHUP)
-        for child, code in _gone(children):
+        exited = reap()
+        for child, code in [(child, exited[child.pid]) for child in children if child.pid in exited]:
             wait_s = child.ended()
             if stopping:
                 status = status or code
-            elif not child.was_ready:  # its own words say why
+            elif not child.was_ready:  # it has printed the cause
                 stopping, last_told, status = True, True, code or 1
                 _pass_on(children, signal.SIGTERM)
             else:
-                log.error("broker %d ended with %d: starting it again in %.1f s", child.broker.id, code, wait_s)
+                log.error("broker %d exited with code %d: restarting it in %.1f s", child.broker.id, code, wait_s)
                 child.mourn()
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
     tell.close()
@@ -168,17 +168,3 @@ def _pass_on(children: Sequence[_Child], number: int) -> None:
         if child.pid:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(child.pid, number)
-
-
-def _gone(children: Sequence[_Child]) -> list[tuple[_Child, int]]:
-    """The brokers whose processes have ended, with their exit status. Process 1 waits for orphans, too."""
-    found: list[tuple[_Child, int]] = []
-    while True:
-        try:
-            pid, status = os.waitpid(-1, os.WNOHANG)
-        except ChildProcessError:
-            return found
-        if pid == 0:
-            return found
-        code = os.waitstatus_to_exitcode(status)
-        found += [(child, code if code >= 0 else 128 - code) for child in children if child.pid == pid]

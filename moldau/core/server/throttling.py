@@ -1,7 +1,6 @@
-"""Applies the quotas of a client to one of its requests: counts what it used, and holds the client back (KIP-219).
+"""Applies client quotas to one request: charges its usage and throttles the client (KIP-219).
 
-The response is sent at once and says for how long; until then its connection is not read from. Limits and meters are in
-`quotas.py`.
+The response is sent at once and carries the throttle time; the connection is muted for that long.
 """
 
 from __future__ import annotations
@@ -12,22 +11,23 @@ from typing import Any
 
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.waiting import mapped
+from moldau.core.protocol.messages.fetch import FetchResponse
+from moldau.core.replication.fetch_sessions import NO_SESSION, FetchSessions
 from moldau.core.server.context import Context
 from moldau.core.server.quotas import Begun, ClientQuotas
 from moldau.core.server.registry import FETCH, PRODUCE, Endpoint
-from moldau.core.server.withheld import bytes_read, held_back
 
 
 def throttled(
     ctx: Context, quotas: ClientQuotas, endpoint: Endpoint, answer: Any, begun: Begun, mute: Callable[[int], None]
 ) -> Any:
-    """The answer with its throttle time, now or, for one that waits, once it comes.
+    """The response with its throttle time, set now or when a pending response completes.
 
-    `begun`: what the meters said before the request was handled. `mute` stops reading from the client for so many ms.
+    `begun`: the meters' result before the request was handled. `mute` stops reading from the client for that many ms.
     """
     clock = ctx.services.clock
     held_ms, began_ns = begun
-    client = ctx.client(quotas)  # once more: the request may have been a login
+    client = ctx.client(quotas)  # looked up again: the request may have changed the principal
     decided_ms = client.decided(held_ms, perf_counter_ns() - began_ns)
     if not decided_ms and endpoint.api.key == PRODUCE:
         return answer  # its records were counted before
@@ -36,7 +36,7 @@ def throttled(
     def with_throttle_time(value: Any) -> Any:
         if not endpoint.tells_throttle(value):
             return value
-        # Handlers say what their changes cost; an answer that is encoded already cost nothing.
+        # Handlers set the throttle time of mutations; an already encoded response has none.
         wait_ms = decided_ms if type(value) is bytes else max(decided_ms, value.throttle_time_ms)
         if endpoint.api.key == FETCH:
             wait_ms = quotas.read(client.who, bytes_read(value), wait_ms, clock.monotonic_ms())
@@ -50,3 +50,29 @@ def throttled(
     if isinstance(made, Pending):
         made.weight = answer.weight
     return made
+
+
+def bytes_read(answer: FetchResponse) -> int:
+    """The bytes of records in a response."""
+    return sum(len(part.records) for topic in answer.responses for part in topic.partitions if part.records)
+
+
+def held_back(answer: FetchResponse, sessions: FetchSessions) -> FetchResponse:
+    """The empty response that a throttled consumer gets, as in Kafka.
+
+    An existing fetch session will send the dropped partitions again; one that this response would have created is
+    removed.
+    """
+    if answer.error_code:
+        return answer
+    session = sessions.get(answer.session_id)
+    if session is not None and session.fresh:
+        sessions.remove(session.id)
+        session = None
+    for topic in answer.responses:
+        for part in topic.partitions:
+            if part.records:
+                part.records.release()
+            if session is not None:
+                session.send_again(topic.topic, topic.topic_id, part.partition_index)
+    return FetchResponse(session_id=NO_SESSION if session is None else session.id)

@@ -1,7 +1,7 @@
-"""The broker's heartbeat: everything that happens because time went by, in one timer.
+"""The broker's single periodic timer, which drives all timeouts and housekeeping.
 
-When a tick comes late, the loop was busy or the machine asleep, and what members and clients sent meanwhile
-still waits in their sockets. So a late tick first lets the loop read them and only then expires anyone.
+After a late tick (a busy loop or a suspended machine), heartbeats may still be waiting in socket buffers. So a late
+tick lets the loop read them before it expires any member.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SHORTEST_MS = 5
 
 
 class Ticker:
-    """Calls `tick(now_ms)` of everyone who asked, about ten times a second, and when `next_due_ms` says."""
+    """Calls each of `ticks` with the time, about ten times a second and whenever `next_due_ms` is reached."""
 
     __slots__ = ("_clock", "_due_ms", "_handle", "_loop", "_next_due_ms", "_ticks")
 
@@ -59,7 +59,7 @@ class Ticker:
         late_ms = self._clock.monotonic_ms() - self._due_ms
         if late_ms > LATE_MS:
             log.warning("the event loop was %d ms late", late_ms)
-            # A turn for the sockets that became readable, and one for what their requests put off.
+            # One iteration for the readable sockets, and one for the work that their requests deferred.
             self._handle = self._loop.call_later(0, lambda: self._loop.call_soon(self._tick))
         else:
             self._tick()

@@ -1,10 +1,10 @@
-"""TLS of this broker's listeners: what they prove themselves with, who is shaking hands, and who came.
+"""TLS on the broker's listeners: certificates, handshake limits and client principals.
 
-A flood of handshakes that nobody ends stops nobody else: there are at most so many, the oldest makes room for the
-next, and each has so long. They count among the connections from the beginning.
+Unfinished handshakes cannot block other clients: their number and duration are limited, and the oldest is dropped for a
+new one. They count as connections from the start.
 
-Keys and certificates are taken anew when their files change, at SIGHUP and by dynamic settings: connections that are
-there go on as they began. What cannot be used changes nothing.
+Keys and certificates are reloaded when their files change, on SIGHUP, and through dynamic settings. Open connections
+are not affected, and unusable new ones are ignored.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from moldau.security.principal_rules import NoRuleMatches, PrincipalRules
 
 log = logging.getLogger("moldau.server")
 
-WARN_DAYS = 30  # how long before a certificate ends the log says so, once a day
+WARN_DAYS = 30  # warn daily from this long before a certificate expires
 
 
 class Handshakes:
-    """Connections that are not secured yet, the oldest first."""
+    """The connections with an unfinished handshake, oldest first."""
 
     def __init__(self, clock: Clock, limits: TlsLimits) -> None:
         self._clock = clock
@@ -48,15 +48,15 @@ class Handshakes:
         return len(self._since)
 
     def began(self, transport: SecureTransport) -> None:
-        """The oldest makes room where there are too many."""
+        """Track a new handshake, dropping the oldest if there are too many."""
         self._since[transport] = self._clock.monotonic_ms()
         if len(self._since) > self._limits.handshakes_max:
             oldest = next(iter(self._since))
-            del self._since[oldest]  # it ends later in this turn, in which more may come
+            del self._since[oldest]  # it closes later, and more connections may arrive before then
             oldest.abort()
 
     def ended(self, transport: SecureTransport, host: str, problem: str) -> None:
-        """It is secured, or ended by a problem. The log names one of them now and then: there may be many."""
+        """Record a handshake's outcome. Logging of failures is rate-limited."""
         self._since.pop(transport, None)
         if not problem:
             self.done += 1
@@ -65,10 +65,10 @@ class Handshakes:
         now_ms = self._clock.monotonic_ms()
         if problem != GONE and now_ms >= self._log_due_ms:
             self._log_due_ms = now_ms + REFUSAL_LOG_INTERVAL_MS
-            log.info("no TLS with %s: %s (%d handshakes failed by now)", host, problem, self.failed)
+            log.info("TLS handshake with %s failed: %s (%d failures so far)", host, problem, self.failed)
 
     def tick(self, now_ms: int) -> None:
-        """End those that take too long."""
+        """Abort handshakes that have timed out."""
         for transport, since_ms in list(self._since.items()):
             if now_ms - since_ms <= self._limits.handshake_timeout_ms:
                 break
@@ -76,7 +76,7 @@ class Handshakes:
 
 
 class TlsListener:
-    """TLS of one listener. `ends_at`: when the first certificate of its chain ends, in seconds since 1970."""
+    """One listener's TLS context. `ends_at`: the earliest expiry in its certificate chain, in seconds since 1970."""
 
     def __init__(self, name: str, settings: TlsSettings) -> None:
         """Raises ConfigError."""
@@ -89,8 +89,8 @@ class TlsListener:
         self.take(settings)
 
     def take(self, settings: TlsSettings) -> None:
-        """Prove itself with these keys and certificates from now on. Raises ConfigError; then all stays as it was."""
-        self._seen = _marks(settings)  # before they are read: what changes meanwhile is seen at the next look
+        """Load these keys and certificates. Raises ConfigError and keeps the old ones if they are unusable."""
+        self._seen = _marks(settings)  # before reading, so that a concurrent change is seen at the next check
         try:
             own = read(settings.own)
             context = make_context(settings, own, read(settings.trusted))
@@ -100,25 +100,25 @@ class TlsListener:
         self.settings, self.context, self.ends_at = settings, context, ends_at
 
     def renew(self, *, changed_only: bool) -> None:
-        """Take the files of the settings in force again."""
+        """Reload the files of the current settings."""
         if changed_only and self._seen == _marks(self.settings):
             return
         try:
             self.take(self.settings)
         except ConfigError as error:
-            log.error("%s; it goes on with the keys and certificates it has", error)
+            log.error("%s; keeping the current keys and certificates", error)
         else:
-            log.info("listener %s took its keys and certificates anew", self.name)
+            log.info("listener %s reloaded its keys and certificates", self.name)
 
     @property
     def identifies(self) -> bool:
-        """Whether certificates say who comes."""
+        """Whether client certificates determine the principal."""
         return self._rules is not None
 
     def principal(self, connection: ssl.SSLObject) -> str | None:
-        """Who the client is by its certificate; None if it showed none, or is not asked.
+        """The principal from the client's certificate; None if there is none or it is not used.
 
-        Raises PermissionError for who may not come in.
+        Raises PermissionError if it maps to no user.
         """
         der = connection.getpeercert(binary_form=True) if self._rules is not None else None
         if der is None or self._rules is None:
@@ -130,7 +130,7 @@ class TlsListener:
 
 
 class Tls:
-    """The listeners of a broker that speak TLS, by name."""
+    """The broker's TLS listeners, by name."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, clock: Clock, limits: TlsLimits, settings: Mapping[str, TlsSettings]
@@ -148,7 +148,7 @@ class Tls:
     # -- connections
 
     def secured(self, make_session: Callable[[Connections, str], Session]) -> SessionMaker:
-        """Sessions as `make_session` makes them, under TLS."""
+        """Wrap a session factory in TLS."""
         return lambda connections, name: Acceptor(
             lambda accepted: self._accept(accepted, self.listeners[name], make_session(connections, name))
         )
@@ -159,7 +159,7 @@ class Tls:
         def settled(problem: str) -> None:
             self.handshakes.ended(transport, session.peer_host, problem)
             if problem:
-                if listener.identifies and problem != GONE:  # a probe that knocks and goes was refused nothing
+                if listener.identifies and problem != GONE:  # a port probe is not a failed login
                     session.login_failed(f"the TLS handshake failed: {problem}")
                 return
             try:
@@ -178,7 +178,7 @@ class Tls:
     # -- keys and certificates
 
     def problem(self, settings: Mapping[str, TlsSettings]) -> str | None:
-        """Why the listeners could not go on with other settings."""
+        """Why new settings are unusable; None if they work."""
         try:
             for name, each in settings.items():
                 if name in self.listeners and each != self.listeners[name].settings:
@@ -188,23 +188,23 @@ class Tls:
         return None
 
     def take(self, settings: Mapping[str, TlsSettings]) -> None:
-        """Settings changed while the broker runs."""
+        """Apply dynamically changed settings."""
         for name, listener in self.listeners.items():
             if name in settings and settings[name] != listener.settings:
                 try:
                     listener.take(settings[name])
                 except ConfigError as error:
-                    log.error("%s; it goes on as it was", error)
+                    log.error("%s; keeping the current TLS settings", error)
                 else:
-                    log.info("listener %s took other settings of TLS", name)
+                    log.info("listener %s applied new TLS settings", name)
 
     def renew(self) -> None:
-        """Take all files anew, whether or not they look changed."""
+        """Reload all files, even if they seem unchanged."""
         for listener in self.listeners.values():
             listener.renew(changed_only=False)
 
     def tick(self, now_ms: int) -> None:
-        """Handshakes that take too long, files that changed, certificates that end."""
+        """Time out handshakes, reload changed files, and warn about expiring certificates."""
         if self.handshakes:
             self.handshakes.tick(now_ms)
         if self.listeners and now_ms >= self._look_due_ms:
@@ -219,13 +219,13 @@ class Tls:
         for listener in self.listeners.values():
             days = (listener.ends_at * 1000 - self._clock.wall_ms()) // MS_PER_DAY
             if days < 0:
-                log.error("the certificate of listener %s has ended: clients refuse it", listener.name)
+                log.error("the certificate of listener %s has expired: clients will reject it", listener.name)
             elif days < WARN_DAYS:
-                log.warning("the certificate of listener %s ends in %d days", listener.name, days)
+                log.warning("the certificate of listener %s expires in %d days", listener.name, days)
 
 
 def _marks(settings: TlsSettings) -> list[object]:
-    """What changes when one of the files does; None for a file that is not there."""
+    """A fingerprint of each file, to detect changes; None for a missing file."""
     marks: list[object] = []
     for path in (*files_of(settings.own), *files_of(settings.trusted)):
         try:

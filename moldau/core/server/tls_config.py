@@ -1,7 +1,6 @@
-"""The options of TLS, and what they come to for one listener. Names are Kafka's; files are not opened here.
+"""TLS settings, under Kafka's names, and their effective values for one listener. Opens no files.
 
-Keys and certificates are PEM: in one file (`ssl.keystore.location`) or as text. Key stores of Java are refused with
-the command that makes a PEM file of them.
+Keys and certificates must be PEM, in a file or inline. A Java key store is rejected with the command that converts it.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from moldau.security.principal_rules import PrincipalRules
 
 PREFIX = "listener.name."
 PEM = "PEM"
-_PEM_FILES = (".pem", ".crt", ".cer", ".key")  # how they are named; a Java key store is not
+_PEM_FILES = (".pem", ".crt", ".cer", ".key")  # suffixes that indicate PEM rather than a Java key store
 CLIENT_AUTH = "ssl.client.auth"
 VERSIONS = ("TLSv1.2", "TLSv1.3")
 LIVE = frozenset(
@@ -36,7 +35,7 @@ def _rules_problem(text: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsConfig:
-    """What holds for every listener with TLS that has nothing of its own."""
+    """Defaults for all TLS listeners."""
 
     keystore_type: str = option(
         "ssl.keystore.type", "JKS", doc="The format of the broker's key and certificate. Only PEM is supported."
@@ -120,7 +119,7 @@ class TlsConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsLimits:
-    """What bounds handshakes, of all listeners together."""
+    """Handshake limits and the reload interval, shared by all listeners."""
 
     handshake_timeout_ms: int = option(
         "moldau.tls.handshake.timeout.ms", 10_000, at_least=1, doc="The maximum duration of a TLS handshake."
@@ -141,10 +140,10 @@ class TlsLimits:
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """What one listener's TLS is made of. `own` and `trusted` are paths or PEM texts; nothing may show them.
+    """The effective TLS settings of one listener. `own` and `trusted` are paths or PEM text and must never be shown.
 
-    `identifies`: certificates say who comes, not SASL. `checks_names`: where this node connects to such a listener, the
-    certificate there must name its host.
+    `identifies`: the principal comes from the certificate, not from SASL. `checks_names`: verify the host name when
+    connecting to this listener on another node.
     """
 
     own: str
@@ -162,9 +161,9 @@ class TlsSettings:
 
 
 def live_options(listeners: Iterable[str]) -> dict[str, Option]:
-    """What may be altered while a broker runs: for one listener each, by its prefix.
+    """The TLS options that can change at runtime, each with a listener prefix.
 
-    No private key and no password: the metadata log keeps what is set there as it is.
+    Private keys and passwords are excluded, because the metadata log stores values unencrypted.
     """
     return {
         f"{PREFIX}{name.lower()}.{key}": replace(
@@ -177,16 +176,16 @@ def live_options(listeners: Iterable[str]) -> dict[str, Option]:
 
 
 def client_tls_settings(given: Mapping[str, str], listener: str) -> TlsSettings:
-    """How this node connects to such a listener of another one: a key of its own is optional. Raises ConfigError."""
+    """The settings for connecting to this listener on another node; a client key is optional. Raises ConfigError."""
     return _settings(given, listener, sasl=True)
 
 
 def tls_settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSettings:
-    """What `given` asks of a listener with TLS. Raises ConfigError."""
+    """The effective settings of a TLS listener. Raises ConfigError."""
     settings = _settings(given, listener, sasl=sasl)
     if not settings.own:
         raise ConfigError(
-            f"listener {listener} speaks TLS, but has no certificate: set ssl.keystore.type=PEM and "
+            f"listener {listener} uses TLS, but has no certificate: set ssl.keystore.type=PEM and "
             "ssl.keystore.location to a PEM file with its key and certificate"
         )
     return settings
@@ -196,15 +195,15 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
     own_prefix = f"{PREFIX}{listener.lower()}."
     texts = {key: given[key] for key in table(TlsConfig) if key in given}
     if sasl:
-        texts.pop(CLIENT_AUTH, None)  # as in Kafka: who logs in by SASL needs no certificate unless it says so here
+        texts.pop(CLIENT_AUTH, None)  # as in Kafka, on SASL listeners it applies only with the listener prefix
     texts.update({key: given[own_prefix + key] for key in table(TlsConfig) if own_prefix + key in given})
     config = TlsConfig(**{row.field: row.parse(texts[key]) for key, row in table(TlsConfig).items() if key in texts})  # type: ignore[arg-type]
     own = _store(listener, "keystore", config.keystore_type, config.keystore_location, config.keystore_password)
     if config.keystore_key or config.keystore_chain:
         if own or not (config.keystore_key and config.keystore_chain):
             raise ConfigError(
-                f"listener {listener}: ssl.keystore.key and ssl.keystore.certificate.chain go together, "
-                "and without ssl.keystore.location"
+                f"listener {listener}: ssl.keystore.key and ssl.keystore.certificate.chain must be set together, and "
+                "without ssl.keystore.location"
             )
         own = f"{config.keystore_key.strip()}\n{config.keystore_chain.strip()}\n"
     trusted = _store(
@@ -218,7 +217,7 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
         trusted = config.truststore_certificates
     versions = tuple(each for each in config.enabled_protocols if config.protocol != VERSIONS[0] or each == VERSIONS[0])
     if not versions:
-        raise ConfigError(f"listener {listener}: ssl.protocol and ssl.enabled.protocols leave no version of TLS")
+        raise ConfigError(f"listener {listener}: ssl.protocol and ssl.enabled.protocols have no TLS version in common")
     return TlsSettings(
         own,
         trusted,
@@ -233,11 +232,11 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
 
 
 def _store(listener: str, kind: str, form: str, location: str, password: str) -> str:
-    """The path of a PEM file; empty when there is none. Raises ConfigError with the way out for Java's stores."""
+    """The path of a PEM file, or empty. For a Java store, raises ConfigError with the conversion command."""
     if not location:
         return ""
     if form.upper() != PEM:
-        if form == "JKS" and location.lower().endswith(_PEM_FILES):  # the default: nobody gave a type
+        if form == "JKS" and location.lower().endswith(_PEM_FILES):  # the default, so no type was set
             raise ConfigError(f"listener {listener}: {location} looks like PEM: set ssl.{kind}.type=PEM")
         raise ConfigError(
             f"listener {listener}: ssl.{kind}.type is {form}, and this broker reads PEM. Convert it: "

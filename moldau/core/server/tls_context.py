@@ -1,6 +1,6 @@
-"""What a listener proves itself with: OpenSSL's context made of PEM files or texts.
+"""Builds SSL contexts from PEM files or inline PEM text.
 
-The files are read once, whole, so that a key and a certificate that are being replaced are never mixed.
+The files are read once and in full, so that an old key is never mixed with a new certificate during rotation.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from moldau.security.trust import client_context
 from moldau.security.x509 import pem_lines
 
 _BEGIN = "-----BEGIN "
-_KEY, _CERTIFICATE = "tls.key", "tls.crt"  # of a secret of Kubernetes, as cert-manager makes them
+_KEY, _CERTIFICATE = "tls.key", "tls.crt"  # the files of a Kubernetes TLS secret, as cert-manager creates them
 _MODES = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 SUITES_OF_1_3 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256")
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
@@ -30,7 +30,7 @@ def is_text(place: str) -> bool:
 
 
 def files_of(place: str) -> list[Path]:
-    """The files that `read` takes."""
+    """The files behind a setting's value."""
     if not place or is_text(place):
         return []
     path = Path(place)
@@ -38,13 +38,13 @@ def files_of(place: str) -> list[Path]:
 
 
 def read(place: str) -> bytes:
-    """The PEM text at a path, or the text itself; nothing for nothing. Raises ConfigError."""
+    """The PEM text at a path, or the inline text itself; empty for an empty value. Raises ConfigError."""
     if not place or is_text(place):
         return pem_lines(place).encode()
     try:
         path = Path(place)
         if path.is_dir():
-            # A mounted secret changes all its files at once, by a link: both are read from behind the same one.
+            # Kubernetes swaps a mounted secret atomically through a symlink: resolve it once for both files.
             behind = (path / _KEY).resolve(strict=True).parent
             return (behind / _KEY).read_bytes() + b"\n" + (behind / _CERTIFICATE).read_bytes()
         return path.read_bytes()
@@ -60,7 +60,7 @@ def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLCo
     if settings.cipher_suites:
         _choose_suites(context, settings.cipher_suites)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
-    # As in Java, whatever stands among the trusted certificates is trusted, also one that another issued.
+    # As in Java, every certificate in the trust store is trusted, including intermediate ones.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         with _as_file(own) as path:
@@ -69,11 +69,9 @@ def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLCo
         raise ConfigError(f"the key and certificate cannot be used: {_missing(own) or _reason(error)}") from None
     if settings.client_auth != "none":
         if not trusted:
-            raise ConfigError(
-                "ssl.client.auth asks for certificates, but no ssl.truststore.location says whom to trust"
-            )
+            raise ConfigError("ssl.client.auth asks for client certificates, but ssl.truststore.location is not set")
         try:
-            # Python refuses other letters, which stand in comments between certificates.
+            # Python rejects non-ASCII characters, which occur in comments between certificates.
             context.load_verify_locations(cadata=trusted.decode("ascii", "ignore"))
         except (OSError, ValueError) as error:
             raise ConfigError(f"the trusted certificates cannot be used: {_reason(error)}") from None
@@ -101,9 +99,9 @@ def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
 
 
 def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
-    """Speak these cipher suites only. Raises ConfigError for an unknown one, and when no version is left.
+    """Enable only these cipher suites. Raises ConfigError for an unknown one, or if no TLS version is left.
 
-    Python cannot choose among the three of TLS 1.3, all of which are safe: one of them stands for all.
+    Python cannot select among the three TLS 1.3 suites, all of which are safe: naming one enables all.
     """
     older = [openssl_name(name) for name in names if name not in SUITES_OF_1_3]
     if len(older) == len(names):
@@ -116,7 +114,7 @@ def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
         try:
             context.set_ciphers(name)
         except ssl.SSLError:
-            raise ConfigError(f"ssl.cipher.suites: {name} is not offered here") from None
+            raise ConfigError(f"ssl.cipher.suites: {name} is not supported") from None
     if older:
         context.set_ciphers(":".join(older))
 
@@ -131,7 +129,7 @@ def openssl_name(name: str) -> str:
 
 @contextmanager
 def _as_file(text: bytes) -> Iterator[str]:
-    """OpenSSL reads keys from files only: one in memory where there are such, else one that only we may read."""
+    """OpenSSL reads keys only from files: use an in-memory file if possible, else a private temporary one."""
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("pem")
         try:
@@ -147,7 +145,7 @@ def _as_file(text: bytes) -> Iterator[str]:
 
 
 def _missing(own: bytes) -> str:
-    """What people forget of a key and its certificate; empty where both are there and open."""
+    """The likely reason why a key and certificate cannot be loaded; empty if none is evident."""
     if b"PRIVATE KEY-----" not in own:
         return "there is no private key in PEM form"
     if b"BEGIN CERTIFICATE-----" not in own:

@@ -1,8 +1,4 @@
-"""Whether partitions are in a transaction: asked of its coordinator, which may be another broker (AddPartitionsToTxn).
-
-Stands where `TransactionCoordinator` stands for who lets batches and positions into transactions. What never lives
-here: the coordinator's rules, what producers are told.
-"""
+"""Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn."""
 
 from __future__ import annotations
 
@@ -32,7 +28,7 @@ Errors = dict[TopicPartition, ErrorCode]
 
 
 class TransactionPartitions:
-    """See the module. `own` coordinates the transactional ids of this broker."""
+    """Used in place of the transaction coordinator by Produce and TxnOffsetCommit. `own` is the local one."""
 
     __slots__ = ("_image", "_own", "_replicas")
 
@@ -44,7 +40,7 @@ class TransactionPartitions:
     def add(
         self, name: str, caller: Caller, partitions: frozenset[TopicPartition], version: int
     ) -> Answer[ErrorCode] | Answer[Errors]:
-        """Have partitions come into the transaction; one error for all, or one each."""
+        """Add partitions to the transaction. Returns one error for all, or one per partition."""
         broker = self._elsewhere(name)
         if broker is None:
             return self._own.add(name, caller, partitions, version)
@@ -58,7 +54,7 @@ class TransactionPartitions:
         return self._ask(broker, name, caller, partitions, verify=True)
 
     def is_open(self, name: str, caller: Caller, partition: TopicPartition) -> bool:
-        """Whether the transaction still goes on, as far as this broker knows: see `ended_since`."""
+        """Whether the transaction is still open. Always True for a remote coordinator: see `ended_since`."""
         return self._elsewhere(name) is not None or self._own.is_open(name, caller, partition)
 
     def _elsewhere(self, name: str) -> int | None:
@@ -99,9 +95,9 @@ class TransactionPartitions:
 
 
 def ended_since(producers: ProducerStates, caller: Caller, known: Transaction | None) -> bool:
-    """Whether a partition got the marker of the caller's transaction since `known` was looked up there.
+    """Whether the partition has received the marker of the caller's transaction since `known` was read.
 
-    For producers that use one epoch for many transactions. Where each has its own, the log refuses what is late.
+    Needed for producers that keep one epoch across transactions. With KIP-890 the log itself rejects late batches.
     """
     now = producers.transactions.get(caller.producer_id)
     return now is not None and now is not known and now.first_offset < 0 and now.epoch == caller.epoch

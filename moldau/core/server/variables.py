@@ -5,12 +5,12 @@ A key is written in upper case, with `_` for `.`, `__` for `_` and `___` for `-`
     KAFKA_LOG_DIRS=/data          log.dirs=/data
     MOLDAU_DURABILITY=synced      moldau.durability=synced (the leading `moldau.` of our own keys may be left out)
 
-The image writes each KAFKA_ variable as KEY=VALUE into server.properties. Its value is therefore read as such a file's:
-`\n` and `\"` are escapes, a line that ends in a backslash goes on in the next one, and a further line is a further
-setting. One thing is taken besides, where Kafka would not start: several lines that are no settings, such as PEM text,
-are one value as it stands. The value of a MOLDAU_ variable is always taken as it stands.
+The image writes each KAFKA_ variable as KEY=VALUE into server.properties, so its value is parsed as in that file: `\n`
+and `\"` are escapes, a trailing backslash continues the line, and a further line is a further setting. As an extension,
+several lines that are not settings, such as PEM text, are taken literally as one value. The value of a MOLDAU_ variable
+is always taken literally.
 
-What Kubernetes and Docker set for a service that is called `moldau` or `kafka` is no setting.
+Variables that Kubernetes and Docker set for a service named `moldau` or `kafka` are ignored.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ NOT_SETTINGS = frozenset(
     }
 )
 
-# For the JVM and the start script of Kafka's image; they mean nothing here and are passed over without a word, but for
-# the JAAS file that KAFKA_OPTS may name.
+# For the JVM and the start script of Kafka's image. They are silently ignored, except for the JAAS file that KAFKA_OPTS
+# may name.
 _JVM_VARIABLES = frozenset(
     {
         *("KAFKA_GC_LOG_OPTS", "KAFKA_HEAP_OPTS", "KAFKA_JMX_HOSTNAME", "KAFKA_JMX_OPTS", "KAFKA_JMX_PORT"),
@@ -59,7 +59,7 @@ class Variable(NamedTuple):
 def from_kafka(
     known: Callable[[str], bool], environment: Mapping[str, str], warnings: list[str]
 ) -> dict[str, Variable]:
-    """What KAFKA_ variables set, by key. `known`: whether there is such a setting. Raises ConfigError."""
+    """The settings in KAFKA_ variables. `known`: whether a key is a setting. Raises ConfigError."""
     found: dict[str, Variable] = {}
     further: dict[str, Variable] = {}
     problems: list[str] = []
@@ -72,9 +72,9 @@ def from_kafka(
             continue
         try:
             lines = _lines(known, key, text)
-        except ValueError:  # its words quote the value, which may be a secret
+        except ValueError:  # its message quotes the value, which may be a secret
             problems.append(
-                f"variable {name}: \\u stands before four hexadecimal digits; write \\\\ for a backslash, as in "
+                f"variable {name}: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash, as in "
                 "a properties file"
             )
             continue
@@ -86,7 +86,7 @@ def from_kafka(
 
 
 def from_ours(known: Callable[[str], bool], environment: Mapping[str, str]) -> dict[str, Variable]:
-    """What MOLDAU_ variables set, by key: also what is no setting, so that somebody says so."""
+    """The settings in MOLDAU_ variables, including unknown keys so that they can be reported."""
     found: dict[str, Variable] = {}
     for name, text in sorted(environment.items()):
         if not name.startswith(OURS) or name in NOT_SETTINGS:
@@ -106,7 +106,7 @@ def key_of_variable(name: str, prefix: str) -> str:
 
 
 def is_of_a_service(name: str, text: str) -> bool:
-    """Whether Kubernetes, or a link of Docker's, says with it where a service is."""
+    """Whether it is a service discovery variable of Kubernetes or of a Docker link."""
     if name.endswith("_PORT") and _SERVICE_URL.match(text):
         return True
     return _OF_A_SERVICE.fullmatch(name) is not None

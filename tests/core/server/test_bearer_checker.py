@@ -101,7 +101,7 @@ def test_old_keys_go_on_when_there_are_no_new_ones(tmp_path: Path, caplog: pytes
     rig.clock.advance(3_600_000)
     rig.one.tick(0)
     rig.fetches.run()
-    assert "the key set is not JSON; the old ones go on" in caplog.text
+    assert "the key set is not JSON; still using the previous keys" in caplog.text
     assert isinstance(rig.check().value, Bearer)
 
 

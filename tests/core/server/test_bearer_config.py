@@ -37,13 +37,13 @@ def test_the_most_particular_one_counts() -> None:
     [
         ({URL: ""}, "nobody gave sasl.oauthbearer.jwks.endpoint.url"),
         ({URL: "", HANDLER: SIGNED_HANDLERS[0]}, "nobody gave"),
-        ({URL: "http://login.example.org/keys"}, "has to be https"),
-        ({URL: "ftp://login.example.org/keys"}, "has to be https"),
-        ({URL: "https://me:hidden@login.example.org/keys"}, "has to be https"),
-        ({URL: "file://elsewhere/keys"}, "has to be https"),
+        ({URL: "http://login.example.org/keys"}, "must be https"),
+        ({URL: "ftp://login.example.org/keys"}, "must be https"),
+        ({URL: "https://me:hidden@login.example.org/keys"}, "must be https"),
+        ({URL: "file://elsewhere/keys"}, "must be https"),
         ({HANDLER: "com.example.Mine"}, "must be one of"),
         ({JAAS: "PlainLoginModule required;"}, "names PlainLoginModule"),
-        ({JAAS: f'{MODULE} ssl.truststore.location="/ca.jks";'}, "has to be a PEM file"),
+        ({JAAS: f'{MODULE} ssl.truststore.location="/ca.jks";'}, "must be a PEM file"),
     ],
 )
 def test_what_cannot_be(changed: dict[str, str], words: str) -> None:

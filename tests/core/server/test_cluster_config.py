@@ -92,7 +92,7 @@ def test_where_a_controller_is_reached(more: dict[str, str], where: Endpoint) ->
         ({"process.roles": "broker"}, "the node id 2 must not be included"),
         ({"process.roles": "broker", "node.id": "7"}, "must not contain a value appearing in the 'listeners'"),
         ({"process.roles": "controller"}, "must only contain KRaft controller listeners"),
-        ({"process.roles": "broker", "controller.quorum.voters": ""}, "must say where the controllers are"),
+        ({"process.roles": "broker", "controller.quorum.voters": ""}, "to the addresses of the controllers"),
         ({"controller.listener.names": ""}, "must contain at least one value"),
         ({"controller.listener.names": "CONTROLLER,OTHER"}, "OTHER is not there"),
         ({"inter.broker.listener.name": "INSIDE"}, "INSIDE is not among PLAINTEXT"),

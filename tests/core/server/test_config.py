@@ -129,8 +129,8 @@ def test_super_users_are_written_with_their_type() -> None:
     ("users", "doubt"),
     [
         ("User:admin;User:CN=a,O=b", None),
-        ('"User:admin"', "the quotes belong to the name"),
-        ("User:a, User:b", "several are separated by semicolons"),
+        ('"User:admin"', "the quotes are part of the name"),
+        ("User:a, User:b", "separate users with semicolons"),
         ("Group:admins", "as in User:admins"),
     ],
 )

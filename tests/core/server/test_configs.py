@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.server.bearer_config import HANDLER, UNSIGNED_HANDLER
-from moldau.core.server.configs import configs_from, options, remarks
+from moldau.core.server.configs import belongs_to, configs_from, options, remarks
 from tests.support.kafka_files import BROKER, CONTROLLER, SERVER
 
 
@@ -56,3 +56,17 @@ def test_tokens_without_a_signature_are_remarked_on() -> None:
         HANDLER: UNSIGNED_HANDLER,
     }
     assert "for development only" in "".join(remarks(configs_from({"log.dirs": "/x", **asked})))
+
+
+@pytest.mark.parametrize(
+    ("key", "home"),
+    [
+        ("max.message.bytes", "a topic setting (its broker default is message.max.bytes)"),
+        ("moldau.append.condition", "a topic setting"),
+        ("consumer.session.timeout.ms", "a group setting"),
+        ("interval.ms", "a client metrics setting"),
+        ("no.such", None),
+    ],
+)
+def test_a_setting_of_another_resource_gets_a_hint(key: str, home: str | None) -> None:
+    assert belongs_to(key) == home

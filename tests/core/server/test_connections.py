@@ -65,7 +65,7 @@ def test_so_many_connections_in_all(
         assert served(open_wires(broker))
         assert served(second)
         assert broker.errors == []
-    assert caplog.text.count("refused a connection from 127.0.0.1: 2 are open") == 1, "it does not flood the log"
+    assert caplog.text.count("rejected a connection from 127.0.0.1: 2 are open") == 1, "it does not flood the log"
 
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_CONGESTION"), reason="a choice of Linux and FreeBSD")

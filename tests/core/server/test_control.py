@@ -39,7 +39,7 @@ def test_a_cut_holds_files_until_it_is_released_or_its_owner_went(tmp_path: Path
 def test_who_asks_for_something_else_is_told(tmp_path: Path) -> None:
     with controlled(tmp_path) as (_, control), RunningBroker(str(tmp_path)) as asking:
         for request in ("release", "changed", "rm -rf", "\x00\xff"):
-            with pytest.raises(StorageError, match="not a request now"):
+            with pytest.raises(StorageError, match="unexpected request"):
                 asking.ask(request)
         assert "settings" in asking.ask("state")
         with pytest.raises((StorageError, OSError)):

@@ -85,7 +85,7 @@ def test_what_may_be_altered(asked: Alteration) -> None:
         (
             alteration(("listener.name.a.ssl.key.password", Op.SET, "x")),
             42,
-            "this part of security is not served yet, or is read at a start only: [listener.name.a.ssl.key.password]",
+            "this security setting is not supported, or is read only at startup: [listener.name.a.ssl.key.password]",
         ),
     ],
 )
@@ -113,7 +113,7 @@ def test_what_is_kept_without_an_effect_is_said() -> None:
         == []
     )
     assert ignored(alteration(("retention.ms", Op.SET, "5")), OPTIONS) == [
-        "retention.ms: a setting of topics; a broker's default for them is log.retention.ms"
+        "retention.ms: a topic setting (its broker default is log.retention.ms)"
     ]
     assert [sentence.partition(":")[0] for sentence in ignored(asked, OPTIONS)] == [
         "num.io.threads",

@@ -19,4 +19,4 @@ def test_no_note_where_nobody_could_be_told() -> None:
 def test_a_controller_that_is_gone_too_is_tried_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO, "moldau"):
         tell_of_end({"log.dirs": str(tmp_path)}, note_of(7, Address("127.0.0.1", free_port(), "PLAINTEXT")))
-    assert "the controller was not told that broker 1 has ended: connection refused" in caplog.text
+    assert "could not notify the controller that broker 1 has exited: connection refused" in caplog.text

@@ -36,15 +36,15 @@ def test_known(key: str, known: bool) -> None:
 @pytest.mark.parametrize(
     ("key", "why"),
     [
-        ("ssl.keystore.location", "this part of security is not served yet"),
-        ("listener.name.internal.ssl.client.auth", "this part of security is not served yet"),
+        ("ssl.keystore.location", "this security setting is not supported"),
+        ("listener.name.internal.ssl.client.auth", "this security setting is not supported"),
         ("num.io.threads", "one event loop"),
-        ("zookeeper.connect", "ZooKeeper is gone"),
+        ("zookeeper.connect", "ZooKeeper was removed"),
         ("inter.broker.protocol.version", "replication between nodes"),
-        ("log.message.format.version", "Kafka itself no longer has it"),
+        ("log.message.format.version", "it was removed from Kafka"),
         ("group.share.max.size", "share groups"),
         ("telemetry.max.bytes", "no JVM"),
-        ("request.timeout.ms", "Moldau has nothing"),
+        ("request.timeout.ms", "Moldau has no equivalent"),
     ],
 )
 def test_why_nothing_acts_on_a_key(key: str, why: str) -> None:

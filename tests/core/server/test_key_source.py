@@ -42,7 +42,7 @@ def test_a_server_that_never_ends_is_left(tmp_path: Path) -> None:
             return str(left.value)
 
         # Where the machine stalls, the shortest time may be over before the server has begun.
-        assert any("took too long" in left_after(timeout_ms) for timeout_ms in (500, 5_000, 20_000))
+        assert any("timed out" in left_after(timeout_ms) for timeout_ms in (500, 5_000, 20_000))
 
 
 def test_an_authority_without_key_usage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import moldau
 from moldau.core.server import metrics_names
 
-PAGE = Path(__file__).parents[3] / "docs" / "metrics.md"
+PAGE = Path(moldau.__file__).parents[1] / "docs" / "metrics.md"
 ROW = re.compile(r"^\| `([a-z_:]+)`((?: `[a-zA-Z_]+`)*) \| (counter|gauge|histogram) \| (.+) \|$", re.MULTILINE)
 
 

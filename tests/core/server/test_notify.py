@@ -83,10 +83,10 @@ def test_a_manager_that_is_gone(tmp_path: Path, caplog: pytest.LogCaptureFixture
     caplog.set_level(logging.INFO, "moldau.server")
     notifier = Notifier(str(tmp_path / "nobody"))
     notifier.send(READY)
-    assert "does not listen" in caplog.text
+    assert "cannot connect to the service manager" in caplog.text
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(str(tmp_path / "somebody"))
         notifier = Notifier(str(tmp_path / "somebody"))
     notifier.send(READY)
-    assert "was not told READY=1" in caplog.text
+    assert "cannot send READY=1" in caplog.text
     notifier.close()

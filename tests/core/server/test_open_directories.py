@@ -198,7 +198,7 @@ def test_what_was_in_a_lost_directory_begins_anew_by_order(
             return
     shutil.rmtree(tmp_path / "c")  # another disk stands in its place
     with run(tmp_path) as broker, broker.connect() as wire:
-        assert "2 partitions are offline, their log directory is not here: " in caplog.text
+        assert "2 partitions are offline because their log directory is missing: " in caplog.text
         assert elected(wire) == lost
         for index in range(6):
             assert produce(wire, Place(topic, index), BATCH).base_offset == (0 if index in lost else 1)

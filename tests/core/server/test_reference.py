@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import moldau
 from moldau.core.metadata.configs import topic_options
 from moldau.core.server import kafka_keys, reference
 from moldau.core.server.configs import options
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "config.md"
+PAGE = Path(moldau.__file__).parents[1] / "docs" / "reference" / "config.md"
 
 
 def test_the_page_is_up_to_date() -> None:

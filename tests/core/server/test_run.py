@@ -91,7 +91,7 @@ def test_a_hang_up_is_for_certificates_and_ends_nothing(tmp_path: Path, processe
     running.ready()
     running.process.send_signal(signal.SIGHUP)
     assert running.process.stderr is not None
-    assert any("listener SSL took its keys and certificates anew" in line for line in running.process.stderr)
+    assert any("listener SSL reloaded its keys and certificates" in line for line in running.process.stderr)
     assert running.end(signal.SIGTERM) == 0
 
 
@@ -155,7 +155,7 @@ def test_a_broker_says_that_one_which_ran_beside_it_is_missing(tmp_path: Path, p
     processes.append(broker)
     broker.ready()
     assert broker.end(signal.SIGTERM) == 0
-    assert "holds orders-0 of broker 3: unless that runs by itself, --brokers 3 starts it beside this" in broker.said
+    assert "holds orders-0 of broker 3: unless that broker runs separately, start with --brokers 3" in broker.said
 
 
 def test_a_log_for_machines(tmp_path: Path, processes: list[Process]) -> None:

@@ -140,9 +140,9 @@ def test_nothing_is_served_while_it_is_not_known_who_asks(broker: InProcess, pre
 def test_the_log_says_that_a_login_is_missing(broker: InProcess, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "moldau.server")
     for expired, version, words in (
-        (False, 9, "Metadata came before a SASL login, which listener SASL_PLAINTEXT requires"),
-        (False, 99, "API 3 version 99 is not served"),
-        (True, 9, "Metadata came after its SASL session had ended"),
+        (False, 9, "Metadata was sent before SASL authentication, which listener SASL_PLAINTEXT requires"),
+        (False, 99, "API 3 version 99 is not supported"),
+        (True, 9, "Metadata was sent after the SASL session expired"),
     ):
         caplog.clear()
         with broker.connect() as wire:

@@ -33,8 +33,8 @@ def test_the_most_particular_one_counts() -> None:
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ({"listener.name.inside.sasl.enabled.mechanisms": "GSSAPI"}, "this release serves PLAIN"),
-        ({"listener.name.inside.sasl.enabled.mechanisms": ""}, "this release serves PLAIN"),
+        ({"listener.name.inside.sasl.enabled.mechanisms": "GSSAPI"}, "this release supports PLAIN"),
+        ({"listener.name.inside.sasl.enabled.mechanisms": ""}, "this release supports PLAIN"),
         ({"listener.name.inside.plain.sasl.jaas.config": "x hidden"}, "a JAAS configuration is one login module"),
         (
             {

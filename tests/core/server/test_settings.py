@@ -71,7 +71,7 @@ def test_unknown_keys_stop_and_name_their_source(tmp_path: Path) -> None:
 
 
 def test_settings_of_topics_are_named_as_such() -> None:
-    with pytest.raises(ConfigError, match=r"-X: retention.ms is a setting of topics; .* log.retention.ms"):
+    with pytest.raises(ConfigError, match=r"-X: retention.ms is a topic setting .* log.retention.ms"):
         loaded({"retention.ms": "1"})
 
 
@@ -80,7 +80,7 @@ def test_settings_of_kafkas_plug_ins_may_stand_in_its_file(tmp_path: Path) -> No
     file.write_text("confluent.license.topic.replication.factor=1\ncruise.control.metrics.topic=x\nnode.id=2\n")
     settings = loaded(files=[str(file)])
     assert settings.values == {"node.id": "2"}
-    assert [warning.split(" changes nothing")[0] for warning in settings.warnings] == [
+    assert [warning.split(" has no effect")[0] for warning in settings.warnings] == [
         f"{file}: confluent.license.topic.replication.factor",
         f"{file}: cruise.control.metrics.topic",
     ]
@@ -131,10 +131,10 @@ def test_keys_of_kafkas_that_do_nothing_here_warn() -> None:
     )
     assert settings.values == {}
     assert len(settings.warnings) == 3
-    assert all("changes nothing: " in warning for warning in settings.warnings)
+    assert all("has no effect: " in warning for warning in settings.warnings)
     accepted = loaded({"compression.type": "zstd"})
     assert accepted.values == {"compression.type": "zstd"}
-    assert accepted.warnings == ["-X: compression.type is accepted, but Moldau does not act on it yet"]
+    assert accepted.warnings == ["-X: compression.type is accepted, but has no effect in this release"]
     assert loaded({"compression.type": "producer"}).warnings == []
 
 
@@ -169,7 +169,7 @@ def test_toml_tables_lists_and_booleans(tmp_path: Path) -> None:
     ("name", "content", "problem"),
     [
         ("a.toml", b"x = ", "a.toml"),
-        ("a.toml", b"log.dirs = 2026-01-01", "neither text, number"),
+        ("a.toml", b"log.dirs = 2026-01-01", "must be a string, a number"),
         ("a.properties", b"\xff\xfe\x00", "save it as UTF-8"),
         ("a.properties", b"a=\\uzz", "broken escape"),
     ],
@@ -211,7 +211,7 @@ def test_a_secret_on_the_command_line_is_warned_of() -> None:
         variables = {} if given else {"MOLDAU_A_PASSWORD": "hunter2"}
         settings = load(options, flags=given, environment=variables, files=[], mode={})
         assert settings.values == {"a.password": "hunter2"}
-        assert ["the list of processes" in warning for warning in settings.warnings] == [True] * warned
+        assert ["the process list" in warning for warning in settings.warnings] == [True] * warned
         assert "hunter2" not in str(settings.warnings)
 
 

@@ -76,8 +76,8 @@ def test_a_machine_of_a_cluster_keeps_its_controllers() -> None:
     ("more", "says"),
     [
         ({"listeners": "A://:1,B://:4", "listener.security.protocol.map": "A:PLAINTEXT,B:PLAINTEXT"}, "needed twice"),
-        ({"listeners": "SSL://:1"}, "needs a listener for controllers"),
-        ({"listeners": "PLAINTEXT://:0"}, "needs a listener with a port"),
+        ({"listeners": "SSL://:1"}, "needs a controller listener"),
+        ({"listeners": "PLAINTEXT://:0"}, "needs a listener with a fixed port"),
         (
             {
                 "process.roles": "controller",
@@ -85,7 +85,7 @@ def test_a_machine_of_a_cluster_keeps_its_controllers() -> None:
                 "controller.listener.names": "C",
                 "controller.quorum.bootstrap.servers": "a:1",
             },
-            "--brokers is for nodes that are brokers",
+            "--brokers needs the broker role",
         ),
     ],
 )

@@ -8,15 +8,21 @@ from typing import Any, cast
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.quotas import FETCH, PRODUCE
-from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
+from moldau.core.protocol.messages.fetch import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    PartitionData,
+)
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
 from moldau.core.protocol.schema import schema_of
-from moldau.core.replication.fetch_sessions import FetchSessions
+from moldau.core.replication.fetch_sessions import FetchSession, FetchSessions
 from moldau.core.server.context import Context
 from moldau.core.server.quota_rates import QuotaConfig
 from moldau.core.server.quotas import ClientQuotas
 from moldau.core.server.registry import Endpoint, Table
-from moldau.core.server.throttling import throttled
+from moldau.core.server.throttling import bytes_read, held_back, throttled
 
 
 class Records(bytes):
@@ -83,3 +89,57 @@ def test_what_is_read_counts_and_the_next_fetch_gets_nothing() -> None:
     assert second.throttle_time_ms > 0
     assert second.responses == []
     assert asking.muted_ms[-1] == second.throttle_time_ms
+
+
+class Slice(bytes):
+    """Counts who let go of it."""
+
+    released = 0
+
+    def release(self) -> None:
+        self.released += 1
+
+
+def answered(session_id: int = 0) -> tuple[FetchResponse, Slice]:
+    records = Slice(b"x" * 150)
+    parts = [PartitionData(0, high_watermark=7, records=records), PartitionData(1, high_watermark=3, records=None)]
+    return FetchResponse(session_id=session_id, responses=[FetchableTopicResponse("t", partitions=parts)]), records
+
+
+def sessions_with_one() -> tuple[FetchSessions, FetchSession]:
+    sessions = FetchSessions(10, 10**6, lambda size: b"\x01" * size)
+    places = [("t", bytes(16), FetchPartition(partition=index)) for index in range(2)]
+    session = sessions.create(places, 0, by_id=False)
+    assert session is not None
+    return sessions, session
+
+
+def test_records_are_let_go() -> None:
+    answer, records = answered()
+    assert bytes_read(answer) == 150
+    assert held_back(answer, FetchSessions(0, 0, bytes)) == FetchResponse()
+    assert records.released == 1
+
+
+def test_a_session_that_would_begin_does_not() -> None:
+    sessions, session = sessions_with_one()
+    answer, _ = answered(session.id)
+    assert held_back(answer, sessions) == FetchResponse()
+    assert len(sessions) == 0
+
+
+def test_a_session_tells_it_again() -> None:
+    sessions, session = sessions_with_one()
+    session.epoch = 2
+    first, second = session.partitions.values()
+    first.high_watermark = second.high_watermark = 7
+    session.due.clear()
+    answer, _ = answered(session.id)
+    assert held_back(answer, sessions) == FetchResponse(session_id=session.id)
+    assert (first.high_watermark, second.high_watermark) == (-1, -1)
+    assert list(session.due) == [first, second]
+
+
+def test_an_error_stays_what_it_is() -> None:
+    answer = FetchResponse(error_code=70, session_id=5)
+    assert held_back(answer, FetchSessions(0, 0, bytes)) is answer

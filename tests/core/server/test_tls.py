@@ -257,7 +257,7 @@ def test_settings_that_were_altered_hold_after_a_restart(tmp_path: Path) -> None
         assert shown(broker) == "CN=broker"  # an operator still gets in to mend it
 
 
-@pytest.mark.parametrize(("days", "words"), [(5, "has ended"), (20, "ends in 9 days"), (100, "")])
+@pytest.mark.parametrize(("days", "words"), [(5, "has expired"), (20, "expires in 9 days"), (100, "")])
 def test_the_log_says_when_a_certificate_ends(days: int, words: str, caplog: pytest.LogCaptureFixture) -> None:
     now = datetime.now(UTC)
     made = certificates.issue(authority(OURS), "x", ["x"], now, days)

@@ -53,7 +53,7 @@ def test_keys_as_text_are_shown_nowhere() -> None:
             {"ssl.truststore.type": "PEM", "ssl.truststore.location": "/t", "ssl.truststore.certificates": "x"},
             "exclude",
         ),
-        ({"ssl.protocol": "TLSv1.2", "ssl.enabled.protocols": "TLSv1.3"}, "leave no version"),
+        ({"ssl.protocol": "TLSv1.2", "ssl.enabled.protocols": "TLSv1.3"}, "no TLS version in common"),
     ],
 )
 def test_what_cannot_be(change: dict[str, str | None], words: str) -> None:

@@ -39,7 +39,7 @@ def test_versions_and_renegotiation() -> None:
 def test_who_must_show_a_certificate() -> None:
     asked = replace(SETTINGS, client_auth="required")
     assert make_context(asked, OWN, authority(OURS).certificate).verify_mode is ssl.CERT_REQUIRED
-    with pytest.raises(ConfigError, match="whom to trust"):
+    with pytest.raises(ConfigError, match=r"ssl\.truststore\.location is not set"):
         make_context(asked, OWN, b"")
     with pytest.raises(ConfigError, match="trusted certificates cannot be used"):
         make_context(asked, OWN, b"no certificate")

@@ -1,4 +1,1 @@
-"""What of requests and logins becomes events of the audit log (`moldau.security.audit`), and how they get to the disk.
-
-`Auditor` (`auditor.py`) holds it together. A broker without an audit log has none of it before its handlers.
-"""
+"""Turns requests and logins into audit events and writes them out. Adds no cost while the audit log is disabled."""

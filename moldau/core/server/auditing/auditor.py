@@ -1,9 +1,8 @@
-"""The audit log of a running broker: takes events off the trail, seals them, and has them written.
+"""Writes the audit log of a running broker.
 
-    trail --> journal (sealed) --> files, by a thread of their own --> topic --> gone from the trail
+    trail --> journal (hash chain) --> files, in their own thread --> topic --> removed from the trail
 
-One batch is on its way at a time. What fails is tried again, in order, while the trail fills up. Never here: which
-events there are (`watching.py`), and what is written down of them (`showing.py`).
+One batch is in flight at a time. A failed write is retried in order while new events accumulate in the trail.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.audit")
 
 EVENTS_AT_ONCE = 500
-GATHER_MS = 50  # events of so long go together
+GATHER_MS = 50  # events within this time form one batch
 RETRY_MS = 1000
 TIMES_TO_LOOK = 40
 TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
@@ -41,7 +40,7 @@ HEADERS = (("content-type", CONTENT_TYPE.encode()),)
 
 
 class Surroundings(NamedTuple):
-    """What the auditor needs of its broker. `later` runs a call after milliseconds; `partition` is the topic's."""
+    """What the auditor needs from its broker. `later` schedules a call in ms; `partition` finds the audit topic's."""
 
     files: Files
     clock: Clock
@@ -61,22 +60,21 @@ class Auditor:
             before = End() if self._files is None else self._files.end()
         except OSError as error:
             raise StorageError(
-                f"{config.directory}: no audit log can be kept there: {error.strerror or error}"
+                f"{config.directory}: cannot write the audit log there: {error.strerror or error}"
             ) from error
         self._journal = Journal(
             before, config.file_bytes_max, lambda fields: maker.event(Kind.OPENED, around.clock.wall_ms(), fields)
         )
         self.trail = Trail(config, maker, around.clock, self._wake)
-        self._busy = False  # a batch is on its way, or about to be taken
-        self._looked = 0  # for the topic, in vain
+        self._busy = False  # a batch is in flight or scheduled
+        self._looked = 0  # failed lookups of the topic
         self._closing: Pending[bool] | None = None
 
     def tick(self, now_ms: int) -> None:
-        """To be called by the ticker."""
         self.trail.tick(now_ms)
 
     def close(self) -> Pending[bool]:
-        """The last event; answers when all is written."""
+        """Add the final event. Completes when everything is written."""
         closing: Pending[bool] = Pending()
         self._closing = closing
         self.trail.closed()
@@ -88,7 +86,7 @@ class Auditor:
             self._around.later(0 if self._closing is not None else GATHER_MS, self._go)
 
     def _go(self) -> None:
-        """Take the next batch; with none left there is rest."""
+        """Write the next batch, or go idle if there is none."""
         events = self.trail.take(EVENTS_AT_ONCE)
         if events:
             self._write(events, self._journal.write(events))
@@ -116,7 +114,7 @@ class Auditor:
         self._around.worker.submit(lambda: files.write(writes), written)
 
     def _publish(self, events: list[bytes], lines: list[bytes]) -> None:
-        """The same lines into the topic: those that are not there yet."""
+        """Append the lines that are not in the audit topic yet."""
         if not self._config.topic:
             self._done(events)
             return
@@ -127,10 +125,10 @@ class Auditor:
         partition = self._around.partition(self._config.topic)
         if partition is None:
             self._looked += 1
-            if self._looked < TIMES_TO_LOOK:  # it is being made
+            if self._looked < TIMES_TO_LOOK:  # the topic is being created
                 self._around.later(GATHER_MS, again)
             else:
-                self._failed(f"topic {self._config.topic} has no partition here", again)
+                self._failed(f"topic {self._config.topic} has no partition on this broker", again)
             return
         self._looked = 0
         try:
@@ -146,7 +144,7 @@ class Auditor:
 
     def _done(self, events: list[bytes]) -> None:
         if self.trail.failing:
-            log.info("the audit log is written again")
+            log.info("the audit log can be written again")
         self.trail.failing = False
         self.trail.written(events)
         self._go()
@@ -159,7 +157,7 @@ class Auditor:
 
 
 def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
-    """Append as many of the lines as the topic takes in one batch; how many. Raises KafkaError."""
+    """Append as many lines as fit in one batch and return their number. Raises KafkaError."""
     count = len(lines)
     while True:
         batch = build_batch([Record(at, now_ms, None, line, HEADERS) for at, line in enumerate(lines[:count])])
@@ -167,7 +165,7 @@ def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
             partition.append(batch)
         except KafkaError as error:
             if error.code not in TOO_LARGE or count == 1:
-                raise  # whoever made the topic so small can change that
+                raise  # the operator must raise the topic's size limit
             count //= 2
         else:
             return count
@@ -176,7 +174,7 @@ def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
 def auditor_where_asked(
     configs: AuditConfig, services: Services, table: Table, around: tuple[Files, Callable[[str], Worker]], run: str
 ) -> Auditor | None:
-    """The audit log of a broker, with its watch before the table's handlers; None where none is configured."""
+    """Create the auditor and wrap the table's handlers; None if the audit log is disabled."""
     if not configs.enabled:
         return None
     files, make_worker = around

@@ -1,4 +1,4 @@
-"""Logins as events: who came, by what, or why not. No proof, no password and no token is ever in them."""
+"""Audit events for successful and failed logins. They never contain a password, proof or token."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ CLIENT_ID_MAX = 256  # characters
 
 
 def login_succeeded(ctx: Peer, mechanism: str) -> None:
-    """Somebody proved who is there; `ctx.principal` says it."""
+    """Record the login of `ctx.principal`."""
     trail = ctx.services.audit
     if trail is not None:
         trail.authenticated(
@@ -19,23 +19,23 @@ def login_succeeded(ctx: Peer, mechanism: str) -> None:
 
 
 def tls_login_succeeded(ctx: Peer, principal: str) -> None:
-    """A certificate proved who is there. Raises PermissionError while nobody may come in."""
+    """Set and record the principal from a client certificate. Raises PermissionError while logins are blocked."""
     if not login_allowed(ctx):
-        raise PermissionError("the audit log cannot be kept")
+        raise PermissionError("the audit log cannot be written")
     ctx.principal = principal
     login_succeeded(ctx, "TLS")
 
 
 def login_allowed(ctx: Peer) -> bool:
-    """Whether somebody may be let in: not while nobody could tell of it, where that is asked for."""
+    """False while the audit log is full and configured to block logins."""
     trail = ctx.services.audit
     return trail is None or not trail.full
 
 
 def login_failed(ctx: Peer, mechanism: str, why: str, claimed: str | None = None) -> None:
-    """Nobody was let in. `claimed`: a user that is there, as whom the client came.
+    """Record a failed login. `claimed`: the existing user that the client claimed to be.
 
-    A name that no user has is left out: it may be a password in the wrong place.
+    An unknown user name is omitted, because it may be a password entered in the wrong field.
     """
     trail = ctx.services.audit
     if trail is not None:
@@ -51,14 +51,6 @@ def login_failed(ctx: Peer, mechanism: str, why: str, claimed: str | None = None
 
 
 def peer_fields(ctx: Peer) -> dict[str, Any]:
-    """Who asks, and from where."""
+    """The client's identity and address, as event fields."""
     fields = {"principal": ctx.principal, "host": ctx.client_host, "listener": ctx.listener_name}
     return fields if ctx.client_id is None else {**fields, "client_id": ctx.client_id[:CLIENT_ID_MAX]}
-
-
-# Older names, for programs that use them.
-came = login_succeeded
-came_by_tls = tls_login_succeeded
-may_come = login_allowed
-refused = login_failed
-who = peer_fields

@@ -1,7 +1,7 @@
-"""A request as plain values for the audit log: enough to know what was asked, bounded, and never a secret.
+"""Summarizes a request for the audit log, with a size limit and without secrets.
 
-What is not known to be harmless is left out: bytes always (passwords, tokens), texts unless their field is among
-`TEXTS`, values of settings unless their option is known and no secret.
+Only values known to be harmless are included: no bytes (passwords, tokens), strings only from allowed fields, and
+config values only for known settings that are not secret.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ _WORDS = {29: _ACL_WORDS, 30: _ACL_WORDS, 31: _ACL_WORDS, 32: _CONFIG_WORDS, 33:
 
 
 def shown(request: Any) -> dict[str, Any]:
-    """What an administrative request asks for. Fields that say nothing are left out."""
+    """An administrative request as plain values. Fields with default values are omitted."""
     return _Showing(_WORDS.get(schema_of(type(request)).key, {})).part(request)
 
 
 class _Showing:
-    """One request, and how much room is left."""
+    """Summarizes one request and tracks how many values still fit."""
 
     def __init__(self, words: dict[str, type[IntEnum]]) -> None:
         self._words = words
@@ -102,7 +102,7 @@ class _Showing:
 
 
 def harmless(field: Field) -> bool:
-    """Whether everybody who reads the log may know the text in a field, or the texts in a list."""
+    """Whether the string or strings in this field are safe to log."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
     return field.type != "bytes" and (entity in ENTITIES or field.name in TEXTS)
 
@@ -113,6 +113,6 @@ def _options() -> Mapping[str, Option]:
 
 
 def _setting(name: str, value: str) -> str | None:
-    """A setting's value, if it is known that everybody who reads the log may know it."""
+    """A setting's value if it is known to be safe to log; otherwise None."""
     option = _options().get(name)
     return None if option is None or option.secret else value[:TEXT_MAX]

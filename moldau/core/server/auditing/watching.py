@@ -1,4 +1,4 @@
-"""Stands before handlers and guards, and tells the trail of denied and of administrative requests."""
+"""Wraps handlers to record denied and administrative requests in the audit log."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from moldau.security.acl_text import word
 from moldau.security.audit.config import ALL, OFF, AuditConfig
 from moldau.security.audit.trail import Trail
 
-# APIs that change something other than records, positions and membership.
+# APIs that change something other than records, committed offsets and group membership.
 CHANGES = frozenset(
     {
         *(19, 20, 21, 37),  # topics, their records and partitions
-        *(30, 31, 38, 39, 40, 51),  # entries, delegation tokens, users
+        *(30, 31, 38, 39, 40, 51),  # ACLs, delegation tokens, users
         *(33, 34, 44, 49, 57),  # settings, directories, quotas, features
-        *(42, 47, 91, 92),  # groups and their positions
+        *(42, 47, 91, 92),  # groups and their offsets
         *(43, 45, 64, 80, 81),  # leaders, replicas, brokers, voters
-        27,  # transactions that are ended from outside
+        27,  # aborting hanging transactions
     }
 )
-# APIs that only look at the cluster.
+# Read-only administrative APIs.
 LOOKS = frozenset({15, 16, 29, 32, 35, 41, 46, 48, 50, 55, 60, 61, 65, 66, 69, 74, 75, 77, 89, 90})
 DENIED = frozenset(code for code in ErrorCode if code.name.endswith("AUTHORIZATION_FAILED"))
 DENIALS_MAX = 50  # in one event
@@ -40,7 +40,7 @@ Codes = Callable[[Any], set[int]]
 
 
 def watch(table: Table, trail: Trail, config: AuditConfig) -> None:
-    """Put the watch before the table's handlers. Guards are there already."""
+    """Wrap the table's handlers. Call after adding the guards."""
     wanted = {OFF: frozenset[int](), ALL: CHANGES | LOOKS}.get(config.administration, CHANGES)
     for key, api in table.apis.items():
         handler = table.handler(key)
@@ -58,7 +58,7 @@ def _codes(api: Api) -> Codes:
 
 
 def _denials(api: Api, handler: Handler, trail: Trail) -> Handler:
-    """The guards note in the context what they did not allow; it counts if the answer refuses something for it."""
+    """Guards record denials in the context. They are audited only if the response has an authorization error."""
     codes = _codes(api)
 
     def watched(ctx: Context, request: Any, version: int) -> Any:
@@ -97,8 +97,10 @@ def _administration(api: Api, handler: Handler, trail: Trail) -> Handler:
 
     def watched(ctx: Context, request: Any, version: int) -> Any:
         if trail.full:
-            return refusal(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()  # nothing was asked
-        asked = shown(request)  # now: guards take out of it what is refused
+            return (
+                refusal(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
+            )  # or an empty request
+        asked = shown(request)  # now, because guards remove denied parts
 
         def tell(found: set[int]) -> None:
             errors = sorted(ErrorCode(code).name for code in found)

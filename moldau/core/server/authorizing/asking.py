@@ -1,4 +1,4 @@
-"""Who asks, and what they may: one request's view of the authorizer."""
+"""ACL checks for the principal and host of one request."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DENIED: dict[Resource, ErrorCode] = {
 
 
 class Asker:
-    """The sender of one request."""
+    """Checks permissions and records denials for the audit log."""
 
     __slots__ = ("_authorizer", "_denials", "_host", "_principal")
 
@@ -47,7 +47,7 @@ class Asker:
         return self.may(operation, Resource.CLUSTER, CLUSTER_NAME)
 
     def some_topic(self, operation: Operation) -> bool:
-        """Whether there may be a topic with which it is allowed."""
+        """Whether the operation may be allowed on at least one topic."""
         return self._authorizer.allows_some(self._principal, self._host, operation, Resource.TOPIC)
 
     def operations(self, resource: Resource, name: str) -> int:
@@ -55,18 +55,18 @@ class Asker:
         return self._authorizer.operations(self._principal, self._host, resource, name)
 
     def cluster_operations(self) -> int:
-        """Those of the cluster: none for who may not describe it, as in Kafka."""
+        """`authorized_operations` of the cluster; none without DESCRIBE on it, as in Kafka."""
         return self.operations(Resource.CLUSTER, CLUSTER_NAME) if self.cluster(Operation.DESCRIBE) else 0
 
     def need_cluster(self, operation: Operation) -> None:
-        """Raises KafkaError: the request as a whole is refused."""
+        """Raises KafkaError unless the operation is allowed on the cluster."""
         if not self.cluster(operation):
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 
 
 @lru_cache(maxsize=4096)
 def java_host(host: str) -> str:
-    """A client's address as entries name it: Java writes all eight groups of an IPv6 address, without leading zeros."""
+    """A client address as ACLs store it: Java writes all eight groups of an IPv6 address, without leading zeros."""
     if ":" not in host:
         return host
     try:

@@ -1,4 +1,4 @@
-"""Guards of the APIs of the cluster as a whole, of settings and of producer ids."""
+"""Guards for the cluster, config and producer id APIs."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ ELECTION_ERROR_SINCE = 1
 
 
 def unguarded(handler: Handler) -> Handler:
-    """Everybody may ask it, or the handler itself looks."""
+    """For an API that is open to everyone, or whose handler checks ACLs itself."""
     return handler
 
 
 def cluster(operation: Operation) -> HandlerT:
-    """A guard of an API that is about the cluster, and has an error of the whole."""
+    """A guard for a cluster API with a top-level error code."""
 
     def guard(handler: Handler) -> Handler:
         def guarded(ctx: Context, request: Any, version: int) -> Any:
@@ -77,7 +77,7 @@ def delete_acls(handler: Handler) -> Handler:
 
 
 def describe_cluster(handler: Handler) -> Handler:
-    """Everybody may; what may be done is told as it is for the sender."""
+    """Open to everyone; fills in the client's authorized operations."""
 
     def guarded(ctx: Context, request: DescribeClusterRequest, version: int) -> Any:
         answer: DescribeClusterResponse = handler(ctx, request, version)
@@ -89,7 +89,7 @@ def describe_cluster(handler: Handler) -> Handler:
 
 
 def describe_log_dirs(handler: Handler) -> Handler:
-    """DESCRIBE on the cluster; old versions have no place for the error and get nothing."""
+    """DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
 
     def guarded(ctx: Context, request: DescribeLogDirsRequest, version: int) -> Any:
         if Asker(ctx).cluster(Operation.DESCRIBE):
@@ -100,7 +100,7 @@ def describe_log_dirs(handler: Handler) -> Handler:
 
 
 def alter_replica_log_dirs(handler: Handler) -> Handler:
-    """ALTER on the cluster; the answer has an error for each partition only."""
+    """ALTER on the cluster. The response has only per-partition errors."""
 
     def guarded(ctx: Context, request: AlterReplicaLogDirsRequest, version: int) -> Any:
         if Asker(ctx).cluster(Operation.ALTER):
@@ -128,7 +128,7 @@ def elect_leaders(handler: Handler) -> Handler:
 
 
 def configs(operation: Operation) -> HandlerT:
-    """A guard of an API of settings: topics and groups by their own rights, all else by the cluster's."""
+    """A guard for a config API: checks topics and groups individually, and other resources against the cluster."""
 
     def guard(handler: Handler) -> Handler:
         def guarded(ctx: Context, request: Any, version: int) -> Any:
@@ -143,7 +143,7 @@ def configs(operation: Operation) -> HandlerT:
                 return handler(ctx, request, version)
             request.resources = kept
             response = APIS[schema_of(type(request)).key].response
-            # The first array of the answer has a row for each resource.
+            # The first array of the response has a row for each resource.
             field = next(field for field in schema_of(response).fields if field.item is not None)
             assert field.item is not None
             row = field.item.struct

@@ -1,4 +1,4 @@
-"""Guards of the groups of KIP-848."""
+"""Guards for the consumer group APIs of KIP-848."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def heartbeat(handler: Handler) -> Handler:
 
 
 def describe(handler: Handler) -> Handler:
-    """DESCRIBE on each group, and on every topic that its members are to read: else it is not described at all."""
+    """DESCRIBE on each group and on all topics assigned to its members."""
 
     def guarded(ctx: Context, request: ConsumerGroupDescribeRequest, version: int) -> Any:
         ask = Asker(ctx)

@@ -1,4 +1,4 @@
-"""Guards of the APIs of groups."""
+"""Guards for the classic group and offset APIs."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ DENIED_TEXT = "Group authorization failed."
 SEVERAL_SINCE = 8  # groups in one OffsetFetch
 WHOLE_ERROR_SINCE = 2  # of OffsetFetch
 KEYS_SINCE = 4  # of FindCoordinator
-VERSION_BYTES = 2  # before what members say to each other
+VERSION_BYTES = 2  # prefix of a member's subscription or assignment
 NO_OFFSET = {"committed_offset": -1, "metadata": ""}
 
 
 def group(operation: Operation) -> HandlerT:
-    """A guard of an API that names one group, and has an error of the whole."""
+    """A guard for an API with one group id and a top-level error code."""
 
     def guard(handler: Handler) -> Handler:
         def guarded(ctx: Context, request: Any, version: int) -> Any:
@@ -91,7 +91,7 @@ def offset_delete(handler: Handler) -> Handler:
 
 
 def offset_fetch(handler: Handler) -> Handler:
-    """DESCRIBE on the groups and topics. Where all topics are asked for, the others are silent."""
+    """DESCRIBE on the groups and topics. A request for all topics silently omits unauthorized ones."""
 
     def guarded(ctx: Context, request: OffsetFetchRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -179,7 +179,7 @@ def find_coordinator(handler: Handler) -> Handler:
 
 
 def list_groups(handler: Handler) -> Handler:
-    """All groups for who may DESCRIBE the cluster, else those that may be described."""
+    """All groups with DESCRIBE on the cluster; otherwise those that the client may describe."""
 
     def guarded(ctx: Context, request: ListGroupsRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -195,7 +195,7 @@ def list_groups(handler: Handler) -> Handler:
 
 
 def describe_groups(handler: Handler) -> Handler:
-    """DESCRIBE on each group. What its members said of topics is left out for who may not see them all."""
+    """DESCRIBE on each group. Subscriptions and assignments with unauthorized topics are omitted."""
 
     def guarded(ctx: Context, request: DescribeGroupsRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -225,7 +225,7 @@ def describe_groups(handler: Handler) -> Handler:
 
 
 def _may_read(ask: Asker, said: bytes, kind: type[Any]) -> bool:
-    """Whether all topics that a member names may be described. What cannot be understood may not be read."""
+    """Whether the client may describe all topics in a subscription or assignment. False if it cannot be decoded."""
     if not said:
         return True
     try:

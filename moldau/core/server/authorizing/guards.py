@@ -1,9 +1,10 @@
-"""Which guard stands before which API. An API without one is not served where an authorizer is configured."""
+"""Assigns a guard to each API. With an authorizer, an API without a guard is disabled."""
 
 from __future__ import annotations
 
 import logging
 
+from moldau.core.metadata.image import ClusterImage
 from moldau.core.protocol.registry import ListenerKind
 from moldau.core.server.authorizing import (
     cluster_guards,
@@ -18,14 +19,15 @@ from moldau.core.server.authorizing.cluster_guards import cluster, configs, ungu
 from moldau.core.server.authorizing.group_guards import group
 from moldau.core.server.authorizing.redaction import with_redaction
 from moldau.core.server.authorizing.topic_guards import topics
+from moldau.core.server.config import BrokerConfig, super_users_in
 from moldau.core.server.registry import HandlerT, Table
-from moldau.security.acl import Operation
+from moldau.security.acl import Authorizer, Operation
 
 log = logging.getLogger("moldau.server")
 
 GUARDS: dict[int, HandlerT] = {
     0: topic_guards.produce,
-    1: unguarded,  # Fetch looks at each read: sessions outlive requests
+    1: unguarded,  # Fetch checks each read, because sessions outlive requests
     2: topics(Operation.DESCRIBE),  # ListOffsets
     3: listings.metadata,
     8: group_guards.offset_commit,
@@ -59,9 +61,9 @@ GUARDS: dict[int, HandlerT] = {
     36: unguarded,  # SaslAuthenticate
     37: topics(Operation.ALTER),  # CreatePartitions
     38: user_guards.create_token,
-    39: unguarded,  # RenewDelegationToken: the token says who may
+    39: unguarded,  # RenewDelegationToken: the token lists its renewers
     40: unguarded,  # ExpireDelegationToken
-    41: unguarded,  # DescribeDelegationToken looks at each token
+    41: unguarded,  # DescribeDelegationToken checks each token
     42: group_guards.delete_groups,
     43: cluster_guards.elect_leaders,
     44: configs(Operation.ALTER_CONFIGS),
@@ -78,7 +80,7 @@ GUARDS: dict[int, HandlerT] = {
     55: cluster(Operation.DESCRIBE),  # DescribeQuorum
     56: cluster(Operation.CLUSTER_ACTION),  # AlterPartition
     57: cluster(Operation.ALTER),  # UpdateFeatures
-    58: cluster(Operation.CLUSTER_ACTION),  # Envelope; what is in it has a guard of its own
+    58: cluster(Operation.CLUSTER_ACTION),  # Envelope; the enclosed request has its own guard
     59: cluster(Operation.CLUSTER_ACTION),  # FetchSnapshot
     60: cluster_guards.describe_cluster,
     61: topics(Operation.READ),  # DescribeProducers
@@ -99,20 +101,31 @@ GUARDS: dict[int, HandlerT] = {
     82: cluster(Operation.CLUSTER_ACTION),  # UpdateRaftVoter
 }
 
-# What controllers' listeners mean by the same API.
+# Overrides for controller listeners.
 CONTROLLER_GUARDS: dict[int, HandlerT] = {
     1: cluster(Operation.CLUSTER_ACTION),  # Fetch, of the metadata
-    # Who the controllers are is for administrators: clients have no business there.
+    # Only administrators may list the controllers.
     60: lambda handler: cluster(Operation.ALTER)(cluster_guards.describe_cluster(handler)),
 }
 
 
 def guard(table: Table) -> None:
-    """Put the guards before the table's handlers, and the redaction behind them."""
+    """Wrap the table's handlers in their guards and in response redaction."""
     guards = GUARDS if table.kind is ListenerKind.BROKER else {**GUARDS, **CONTROLLER_GUARDS}
     for key, api in list(table.apis.items()):
         if key in guards:
             table.put_handler(key, with_redaction(api, guards[key](table.handler(key))))
         else:
-            log.warning("%s is not served where an authorizer is configured", api.name)
+            log.warning("%s is disabled because it has no authorization check", api.name)
             table.remove(key)
+
+
+def authorizer_of(config: BrokerConfig, image: ClusterImage) -> Authorizer | None:
+    """The authorizer for the ACLs in `image`; None if none is configured."""
+    if not config.authorizer_class_name:
+        return None
+    return Authorizer(
+        image.acls.values(),
+        super_users=super_users_in(config.super_users),
+        allow_without_acl=config.allow_everyone_without_acl,
+    )

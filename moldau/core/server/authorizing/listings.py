@@ -1,4 +1,4 @@
-"""Guards of what lists and describes topics: who asks for all is not told of what they may not describe."""
+"""Guards for Metadata and DescribeTopicPartitions. A request for all topics omits unauthorized ones."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def metadata(_handler: Handler) -> Handler:
-    """DESCRIBE on each topic, CREATE for one that is to be made.
+    """DESCRIBE on each topic, and CREATE for one that would be auto-created.
 
-    Answers are kept encoded for all who see the same. Those that say what the sender may do are its own: none is kept.
+    Encoded responses are shared by clients that see the same topics. Those with authorized operations are not cached.
     """
 
     def guarded(ctx: Context, request: MetadataRequest, version: int) -> Any:
@@ -90,9 +90,9 @@ def _tell_all(ctx: Context, ask: Asker, request: MetadataRequest, version: int) 
 
 
 def _take_out(ctx: Context, ask: Asker, request: MetadataRequest) -> list[MetadataResponseTopic]:
-    """Leave in the request what may be described; the rows of the rest."""
+    """Remove unauthorized topics from the request and return their error rows."""
     asked = request.topics or []
-    if any(topic.topic_id != ZERO_UUID for topic in asked):  # then nothing else counts
+    if any(topic.topic_id != ZERO_UUID for topic in asked):  # topic ids take precedence over names
         asked = [topic for topic in asked if topic.topic_id != ZERO_UUID]
     denied: dict[object, MetadataResponseTopic] = {}
     kept = []
@@ -140,7 +140,7 @@ def describe_topic_partitions(handler: Handler) -> Handler:
         asked = list(dict.fromkeys(topic.name for topic in request.topics))
         bad = cursor is not None and (cursor.partition_index < 0 or (asked and first not in asked))
         if bad:
-            return handler(ctx, request, version)  # which refuses what was asked, whatever it is
+            return handler(ctx, request, version)  # the handler rejects the invalid cursor
         names = [name for name in asked or ctx.image.topics_by_name if name >= first]
         allowed = [name for name in names if ask.topic(Operation.DESCRIBE, name)]
         denied = sorted(set(names).difference(allowed)) if asked else []

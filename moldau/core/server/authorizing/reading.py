@@ -1,7 +1,7 @@
-"""What a client may do with topics that its request does not name: asked by the handlers themselves.
+"""ACL checks that handlers make themselves, for topics that the request does not name.
 
-Fetch asks at each read, for sessions outlive what was allowed; ConsumerGroupHeartbeat asks which topics a regular
-expression may match.
+Fetch checks on each read, because a session can outlive a permission. ConsumerGroupHeartbeat checks the topics that
+match a regular expression.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def describable(ctx: Context) -> Callable[[str], bool] | None:
-    """Which topics the client may know of; None where everybody knows all."""
+    """A predicate for the topics that the client may describe; None without an authorizer."""
     if ctx.services.authorizer is None:
         return None
     ask = Asker(ctx)
@@ -25,9 +25,9 @@ def describable(ctx: Context) -> Callable[[str], bool] | None:
 
 
 def may_read(ctx: Context, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
-    """By the topic's name or else its id; an id that nobody has is not refused here.
+    """Whether the client may read a topic, given by name or else by id. An unknown id is not rejected here.
 
-    A follower acts for the cluster, and may read everything or nothing.
+    A follower needs CLUSTER_ACTION, which covers all topics.
     """
     if follower:
         return Asker(ctx).cluster(Operation.CLUSTER_ACTION)

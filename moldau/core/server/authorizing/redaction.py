@@ -1,9 +1,7 @@
-"""Removes names from responses that their readers may not see, whatever the handler and its guard put there.
+"""Removes names that the client may not see from responses, as a safety net after the guards.
 
-The declarations of the messages say which fields are names: those with an entity type. A row is removed if the reader
-may not see its name and did not send that name in the request. The same goes for names in lists. An error message with
-such a topic name is replaced by the name of the error. Guards run first and respond as Kafka does; this finds what they
-forgot.
+Name fields are those declared with an entity type. A row, or a name in a list, is removed if the client may not see the
+name and did not send it in the request. An error message with such a topic name is replaced by the error's name.
 
 Responses to Produce and Fetch contain only names from the request, and are not checked.
 """
@@ -30,20 +28,20 @@ _TOPIC = re.compile(r"[A-Za-z0-9._-]+")
 
 
 class Names(NamedTuple):
-    """Where a message or a part of it holds names and texts."""
+    """The fields of a message or struct that hold names or error messages."""
 
     own: tuple[tuple[str, Resource], ...]  # fields that are names
     lists: tuple[tuple[str, Resource], ...]  # fields that are lists of names
-    inside: tuple[tuple[str, bool, Names], ...]  # fields with parts: whether there are many, and their places
-    has_message: bool  # it has a text
+    inside: tuple[tuple[str, bool, Names], ...]  # nested structs: field, is a list, their layout
+    has_message: bool  # it has an error message
     has_code: bool
 
 
-_PLACES: dict[type[Any], Names | None] = {}  # by class of message: there are as many as declarations
+_PLACES: dict[type[Any], Names | None] = {}  # by message class, so it is bounded
 
 
 def names_in(message: type[Any]) -> Names | None:
-    """The places of a message; None where it can name nothing."""
+    """Where a message type has names; None if it has none."""
     if message not in _PLACES:
         _PLACES[message] = _find(message)
     return _PLACES[message]
@@ -165,7 +163,7 @@ def with_redaction(api: Api, handler: Handler) -> Handler:
     nested = in_request is not None and any(inner.inside for _, _, inner in in_request.inside)
 
     def redacting(ctx: Context, request: Any, version: int) -> Any:
-        # Guards put new lists into a request, and into parts of it: what the client sent is in the old ones.
+        # Guards replace lists in the request and its nested structs, so keep what the client sent.
         before = copy(request)
         found = frozenset(names_of(in_request, request)) if nested else None
 
@@ -176,7 +174,7 @@ def with_redaction(api: Api, handler: Handler) -> Handler:
             if type(answer) is Redacted:
                 return answer.encoded
             if type(answer) is bytes:
-                raise InvariantBroken(f"an answer of {api.name} was encoded before it was redacted")
+                raise InvariantBroken(f"a {api.name} response was encoded before it was redacted")
             visibility = visibility_for(ctx)
             if visibility is not None and type(answer) is api.response:
                 Redactor(visibility, requested, ctx.image.topics_by_name).redact(answer, places)

@@ -1,8 +1,7 @@
-"""Takes out of a request the topics that its sender may not use, and makes their rows of the answer.
+"""Removes unauthorized topics from a request and adds their error rows to the response.
 
-Where topics stand in a request and its answer is read from the declarations: an array of structs that have a field of
-the entity type topicName. A refused row has the row's name, id and partitions, and the error where the answer has its
-place for one.
+Topics are found through the message declarations: an array of structs with a field of entity type topicName. An error
+row repeats the topic's name, id and partitions.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ PARTITION_FIELDS = ("partition_index", "partition", "index", "partition_id")
 
 
 class Place(NamedTuple):
-    """Where topics stand: the array's field, its struct, the name's field, whether rows have ids, the partitions."""
+    """Where a message has its topics: array field, row struct, name field, whether rows have ids, partitions field."""
 
     array: str
     struct: type[Any]
@@ -27,7 +26,7 @@ class Place(NamedTuple):
     parts: Field | None
 
 
-_PLACES: dict[type[Any], Place] = {}  # by class of message: there are as many as declarations
+_PLACES: dict[type[Any], Place] = {}  # by message class, so it is bounded
 
 
 def place_of(message: type[Any]) -> Place:
@@ -53,7 +52,7 @@ def _find_place(message: type[Any]) -> Place:
 
 
 def name_of(ctx: Context, row: Any, place: Place) -> str | None:
-    """The name of a row's topic; None for one that is asked for by an id that nobody has."""
+    """The name of a row's topic; None for an unknown topic id."""
     name: str | None = getattr(row, place.name)
     if not name and place.has_id:
         image = ctx.image.topics_by_id.get(row.topic_id)
@@ -62,7 +61,7 @@ def name_of(ctx: Context, row: Any, place: Place) -> str | None:
 
 
 def take_out(ctx: Context, holder: Any, allowed: Callable[[str], bool]) -> list[Any]:
-    """Leave in `holder` the topics that are allowed or not known; returns the others."""
+    """Remove the unauthorized topics from `holder` and return them. Unknown topic ids stay."""
     place = place_of(type(holder))
     rows = getattr(holder, place.array)
     kept: list[Any] = []
@@ -76,7 +75,7 @@ def take_out(ctx: Context, holder: Any, allowed: Callable[[str], bool]) -> list[
 
 
 def add_refused(holder: Any, asked: type[Any], rows: list[Any], code: ErrorCode, **values: Any) -> None:
-    """Add to an answer (or one of its groups) the rows that were taken out of `asked`; `values` for each error."""
+    """Add error rows to a response, or one of its groups, for topics removed from a request of type `asked`."""
     there, here = place_of(asked), place_of(type(holder))
     answers = getattr(holder, here.array)
     for row in rows:

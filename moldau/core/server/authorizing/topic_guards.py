@@ -1,4 +1,4 @@
-"""Guards of the APIs that name topics one by one."""
+"""Guards for the APIs that list topics in the request."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ DENIED_TEXT = "Topic authorization failed."
 
 ATTRIBUTES_LOW_BYTE = 22  # of a batch header
 TRANSACTIONAL = 0x10
-WRITABLE_MAX = 16  # topics that a connection is known to write to; who writes to more asks again now and then
+WRITABLE_MAX = 16  # cached writable topics per connection
 IDS_SINCE = 6
 
 
 def topics(operation: Operation, **values: Any) -> HandlerT:
-    """A guard that lets through the topics with which `operation` is allowed. `values`: of a refused row."""
+    """A guard that requires `operation` on each topic. `values`: extra fields of an error row."""
 
     def guard(handler: Handler) -> Handler:
         def guarded(ctx: Context, request: Any, version: int) -> Any:
@@ -50,7 +50,7 @@ def topics(operation: Operation, **values: Any) -> HandlerT:
 
 
 def serve(ctx: Context, call: tuple[Handler, Any, int], allowed: Any, **values: Any) -> Any:
-    """Have the handler serve the topics that are allowed, and refuse the others."""
+    """Let the handler serve the allowed topics, and add errors for the others."""
     handler, request, version = call
     kind = type(request)
     refused = take_out(ctx, request, allowed)
@@ -72,7 +72,7 @@ def any_left(request: Any) -> bool:
 
 
 def offset_for_leader_epoch(handler: Handler) -> Handler:
-    """Who acts for the cluster may ask about every topic."""
+    """CLUSTER_ACTION, or DESCRIBE on each topic."""
 
     def guarded(ctx: Context, request: OffsetForLeaderEpochRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -84,7 +84,7 @@ def offset_for_leader_epoch(handler: Handler) -> Handler:
 
 
 def produce(handler: Handler) -> Handler:
-    """WRITE on the topics, and on the transactional id where a batch is of a transaction."""
+    """WRITE on the topics, and on the transactional id if a batch is transactional."""
 
     def guarded(ctx: Context, request: ProduceRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -96,7 +96,7 @@ def produce(handler: Handler) -> Handler:
                 code, allowed = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, _nothing
         kind = type(request)
         refused = take_out(ctx, request, allowed)
-        if code != DENIED and request.topic_data:  # ids that nobody has: the whole is refused
+        if code != DENIED and request.topic_data:  # unknown topic ids are rejected too
             refused += request.topic_data
             request.topic_data = []
         if not refused:
@@ -108,16 +108,16 @@ def produce(handler: Handler) -> Handler:
 
         answer = handler(ctx, request, version) if request.topic_data else ProduceResponse()
         if answer is NO_ANSWER or request.acks == 0:
-            raise CloseConnection(f"acks=0 was refused: {code.name}")
+            raise CloseConnection(f"acks=0 was rejected: {code.name}")
         return mapped(answer, add)
 
     return guarded
 
 
 def go_straight(table: Table) -> None:
-    """Have a Produce of which nothing is to be refused go straight to its handler, as nearly every one does.
+    """Add a fast path that takes a fully authorized Produce directly to its handler.
 
-    To be called when all stands before the handler that is to: none of it has anything to do with such a request.
+    Call this last: it bypasses all other wrappers, none of which acts on such a request.
     """
     handler, guarded = table.own_handler(PRODUCE), table.handler(PRODUCE)
 
@@ -159,12 +159,11 @@ def _by_topic(ask: Asker) -> Any:
 
 
 def _nothing(_name: str) -> bool:
-    """Nothing is allowed."""
     return False
 
 
 def _transactional(request: ProduceRequest) -> bool:
-    """Whether any batch is of a transaction."""
+    """Whether any batch is transactional."""
     for topic in request.topic_data:
         for part in topic.partition_data:
             if part.records is not None and _of_transaction(part.records):
@@ -177,7 +176,7 @@ def _of_transaction(records: Any) -> bool:
 
 
 def create_topics(handler: Handler) -> Handler:
-    """CREATE on the cluster or the topic; its settings are shown to whoever may describe them."""
+    """CREATE on the cluster or the topic. Its configs are returned only with DESCRIBE_CONFIGS."""
 
     def guarded(ctx: Context, request: CreateTopicsRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -208,7 +207,7 @@ def create_topics(handler: Handler) -> Handler:
 
 
 def delete_topics(handler: Handler) -> Handler:
-    """DELETE on the cluster or the topic. Who may not even describe it does not learn the name behind an id."""
+    """DELETE on the cluster or the topic. Without DESCRIBE, the name for a topic id is not revealed."""
 
     def guarded(ctx: Context, request: DeleteTopicsRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -224,7 +223,7 @@ def delete_topics(handler: Handler) -> Handler:
             if name is None:
                 return True
             described = ask.topic(Operation.DESCRIBE, name)
-            # That there is no such topic may be known to who may describe it.
+            # A client with DESCRIBE may learn that the topic does not exist.
             if described and (image is None or ask.topic(Operation.DELETE, name)):
                 return True
             shown_name = None if by_id and not described else name

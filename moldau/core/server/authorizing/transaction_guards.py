@@ -1,4 +1,4 @@
-"""Guards of the APIs of transactions: WRITE on the transactional id, and what its partitions and groups ask for."""
+"""Guards for the transaction APIs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _may(ask: Asker, operation: Operation, name: str) -> bool:
 
 
 def add_partitions(handler: Handler) -> Handler:
-    """WRITE on the transactional id and on every topic; from version 4 on CLUSTER_ACTION: a broker asks."""
+    """WRITE on the transactional id and on every topic. From version 4, which brokers send, CLUSTER_ACTION."""
 
     def guarded(ctx: Context, request: AddPartitionsToTxnRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -131,7 +131,7 @@ def commit_offsets(handler: Handler) -> Handler:
 
 
 def describe(handler: Handler) -> Handler:
-    """DESCRIBE on each transactional id; of its topics those are told that may be described."""
+    """DESCRIBE on each transactional id. Unauthorized topics are omitted."""
 
     def guarded(ctx: Context, request: DescribeTransactionsRequest, version: int) -> Any:
         ask = Asker(ctx)
@@ -153,7 +153,7 @@ def describe(handler: Handler) -> Handler:
 
 
 def list_all(handler: Handler) -> Handler:
-    """Those that may be described."""
+    """Lists only the transactional ids that the client may describe."""
 
     def guarded(ctx: Context, request: Any, version: int) -> Any:
         ask = Asker(ctx)

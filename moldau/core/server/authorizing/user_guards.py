@@ -1,4 +1,4 @@
-"""Guards of what belongs to users: their credentials, quotas and delegation tokens."""
+"""Guards for the SCRAM credential, quota and delegation token APIs."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def alter_quotas(handler: Handler) -> Handler:
 
 
 def create_token(handler: Handler) -> Handler:
-    """Everybody may have a token that speaks for them; for others, CREATE_TOKENS on that user (KIP-373)."""
+    """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373)."""
 
     def guarded(ctx: Context, request: CreateDelegationTokenRequest, version: int) -> Any:
         owner = owner_of(ctx, request)

@@ -1,8 +1,7 @@
-"""Which names a reader may see. Only this module decides it.
+"""Decides which names a client may see, in responses and in metrics.
 
-A topic, a group or a transactional id is visible to those who may describe it, and to those who have DESCRIBE or
-DESCRIBE_CONFIGS on the cluster: Kafka's listings for administrators contain everything. `redaction.py` applies this to
-responses, `moldau.core.server.metrics` to metrics.
+A topic, group or transactional id is visible with DESCRIBE on it, or with DESCRIBE or DESCRIBE_CONFIGS on the cluster,
+because Kafka's listings for administrators contain everything.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from moldau.core.server.authorizing.asking import java_host
 from moldau.core.server.context import Context
 from moldau.security.acl import CLUSTER_NAME, Authorizer, Operation, Resource
 
-# What a name is the name of, by the entity type that its field is declared with.
+# The resource type for each entity type of a message field.
 ENTITIES: dict[EntityType, Resource] = {
     "topicName": Resource.TOPIC,
     "groupId": Resource.GROUP,
@@ -31,7 +30,7 @@ class Visibility:
         self._host = host
 
     def sees(self, kind: Resource, name: str) -> bool:
-        """Whether the reader may learn that there is something of this name."""
+        """Whether the client may learn that this resource exists."""
         allows = self._authorizer.allows
         return (
             allows(self._principal, self._host, Operation.DESCRIBE, kind, name)
@@ -41,6 +40,6 @@ class Visibility:
 
 
 def visibility_for(ctx: Context) -> Visibility | None:
-    """What the sender of a request may see; None without an authorizer: then everything."""
+    """What the sender of a request may see; None without an authorizer, when everything is visible."""
     authorizer = ctx.services.authorizer
     return None if authorizer is None else Visibility(authorizer, ctx.principal, java_host(ctx.client_host))

@@ -129,7 +129,7 @@ def test_a_disk_that_fails(strict: InProcess, tmp_path: Path) -> None:
 
 def test_a_directory_that_cannot_be_used_stops_the_start(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(StorageError, match="no audit log can be kept there"):
+    with pytest.raises(StorageError, match="cannot write the audit log there"):
         InProcess(tmp_path / "data", {"moldau.audit.dir": str(tmp_path / "file")}).start()
 
 

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.metadata.image import ClusterImage
+from moldau.core.protocol.messages import describe_acls
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
 from moldau.core.protocol.registry import APIS, ListenerKind
-from moldau.core.server.authorizing.guards import GUARDS, guard
+from moldau.core.server.authorizing.guards import GUARDS, authorizer_of, guard
+from moldau.core.server.config import STANDARD_AUTHORIZER, BrokerConfig
 from moldau.core.server.registry import Table
 from moldau.security.acl import CLUSTER_NAME, AclBinding, Authorizer, Operation, Pattern, Permission, Resource
+from tests.support.guarded import ME, SETTINGS, STRANGER, allow
 from tests.support.handler_context import context, started
+from tests.support.inprocess import InProcess
+from tests.support.wire import Wire
 
 
 def test_every_api_has_a_guard() -> None:
@@ -64,3 +72,25 @@ def test_controllers_are_named_to_administrators_only() -> None:
     assert refused.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     ctx.principal = "User:admin"
     assert table.handler(60)(ctx, request, 1).error_code == ErrorCode.NONE
+
+
+def test_none_is_made_where_none_is_asked_for() -> None:
+    assert authorizer_of(BrokerConfig(), ClusterImage()) is None
+
+
+def test_super_users_are_parted_by_semicolons() -> None:
+    config = BrokerConfig(authorizer_class_name=STANDARD_AUTHORIZER, super_users="User:a; User:b,c ;")
+    made = authorizer_of(config, ClusterImage())
+    assert made is not None
+    assert made.super_users == {"User:a", "User:b,c"}
+
+
+def test_entries_survive_a_restart(tmp_path: Path) -> None:
+    for visit in range(2):
+        with InProcess(tmp_path, SETTINGS) as started:
+            with Wire(started.host, started.port) as wire:
+                if visit == 0:
+                    allow(wire, ME, Resource.CLUSTER, "kafka-cluster", Operation.ALL)
+            with Wire(started.host, started.port, source=STRANGER) as wire:
+                listing = describe_acls.DescribeAclsRequest(1, None, 1, None, None, 1, 1)
+                assert wire.call(listing, describe_acls.DescribeAclsResponse, 3).error_code == 31
