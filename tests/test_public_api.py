@@ -1,0 +1,65 @@
+"""What a released commit offered is still there: Python names with their parameters, commands and flags."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support import earlier, public_surface
+
+ROOT = Path(__file__).parent.parent
+
+pytestmark = pytest.mark.slow
+
+
+def surface(source):
+    script = [sys.executable, "-P", public_surface.__file__]
+    done = subprocess.run(script, env={**os.environ, "PYTHONPATH": str(source)}, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    found = json.loads(done.stdout)
+    assert Path(found["file"]).is_relative_to(source)
+    return found
+
+
+@pytest.fixture(scope="module")
+def today():
+    return surface(ROOT)
+
+
+@pytest.fixture(scope="module", params=["e63c651", "e7dcdba1"])
+def released(request, tmp_path_factory):
+    return surface(earlier.source_of(request.param, tmp_path_factory.mktemp("released")))
+
+
+def test_commands_and_flags_are_kept(released, today):
+    assert "moldau serve --data-dir" in released["commands"]
+    assert set(released["commands"]) - set(today["commands"]) == set()
+
+
+def test_exported_names_are_kept(released, today):
+    assert "moldau.Broker.start" in released["names"]
+    assert released["names"].keys() - today["names"].keys() == set()
+
+
+def test_old_calls_are_still_valid(released, today):
+    broken = []
+    for name in released["names"].keys() & today["names"].keys():
+        before = {parameter: rest for parameter, *rest in released["names"][name]}
+        now = {parameter: rest for parameter, *rest in today["names"][name]}
+        for parameter, (position, _) in before.items():
+            if parameter not in now or position not in (None, now[parameter][0]):
+                broken.append(f"{name}: {parameter} is gone or has moved")
+        for parameter, (_, required) in now.items():
+            if required and not before.get(parameter, (None, False))[1]:
+                broken.append(f"{name}: {parameter} is now required")
+    assert broken == []
+
+
+def test_unreachable_has_two_public_homes():
+    from moldau import eventstore
+    from moldau.client.errors import Unreachable
+
+    assert eventstore.Unreachable is Unreachable
