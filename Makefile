@@ -1,4 +1,4 @@
-# What a person types. `make` alone says what there is; `make run` and `make test` do their own set-up.
+# `make` alone lists the targets. Each target does its own set-up.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 PYTHON := .venv/bin/python
@@ -7,42 +7,40 @@ PYTEST := $(PYTHON) -m pytest
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-run run check test prove bench dist clean
+.PHONY: help setup setup-run setup-check setup-prove run check test prove bench dist clean
 
-help: ## say what there is
+help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## everything: virtual environment, system packages, load generators, Apache Kafka as the peer
-	@tools/setup.sh all
+setup: ## what `make test` needs: Python and system packages, Apache Kafka, clients in other languages
+	@tools/setup.sh test
 
-setup-run:
-	@tools/setup.sh run
+setup-run setup-check setup-prove: setup-%:
+	@tools/setup.sh $*
 
-run: setup-run ## start a broker and carry this machine's log files through it, live
+run: setup-run ## start a broker and stream this machine's log files through it
 	@exec .venv/bin/moldau quickstart
 
-check: setup-run ## the quick part: style, types, layers, unit tests
+check: setup-check ## style, types, layers, unit tests
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check --quiet
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
-	@$(PYTEST) -q -n 4 -m "not interop and not peer and not slow"
+	@$(PYTEST) -q -n 4 -m "not interop and not peer and not slow and not prove"
 	@$(PYTHON) tools/sizes.py
 
-test: setup check ## check, then real clients, durability, hostile input, the wheel
-	@$(PYTEST) -n 2 --dist loadfile -m "(interop or peer or slow) and not alone"
-	@$(PYTEST) -m alone tests/durability
+test: setup check ## check, then real clients, durability, malformed input, the wheel
+	@$(PYTEST) -n 2 --dist loadfile -m "(interop or peer or slow) and not alone and not prove"
+	@$(PYTEST) -m "alone and not prove" tests/durability
 
-prove: setup ## the long proofs; writes docs/results/proofs.md
-	@PROVE=1 $(PYTEST) -p no:randomly tests/durability tests/fuzz tests/core/coordinators tests/core/server/authorizing \
-		tests/core/metadata/test_election_schedules.py tests/core/quorum/test_simulation.py \
-		tests/core/server/test_cluster_simulation.py tests/console/test_speed.py \
-		--timeout=7200
+prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
+	@$(PYTEST) -m prove
+	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|Seeds)\(' -- 'tests/*/test_*.py')
 
-bench: setup ## Moldau beside Apache Kafka; writes bench/results.json
-	@$(PYTHON) -m bench
+bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs
+	@$(PYTHON) -m bench --save
 
-dist: setup-run ## build the wheel and the sdist into dist/, and check them
+dist: setup-check ## build the wheel and the sdist into dist/, and check them
 	@rm -rf dist
 	@$(PYTHON) -m build --no-isolation --outdir dist
 	@$(PYTEST) -q tests/test_release.py tests/test_wheel.py

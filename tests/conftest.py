@@ -1,37 +1,24 @@
-"""What every test run does: names what was skipped for want of a tool, and in `make prove` writes the results down."""
+"""What every test run does: names the tests skipped for a missing tool, and prints the figures of long tests."""
 
 from __future__ import annotations
 
 import atexit
 import gc
 import os
-import platform
 import shutil
 import signal
 import tempfile
-import time
 from collections.abc import Callable, Generator
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import scale, seeds, tools
 
-REPOSITORY = Path(__file__).parent.parent
-RESULTS = REPOSITORY / "docs" / "results" / "proofs.md"
-PROOFS_HEAD = """# Proofs
-
-The latest run of each long test. `make prove` runs them and updates this page.
-
-| test | date | outcome | figures | system |
-|---|---|---|---|---|"""
-
 LONG, LONG_S = ("interop", "peer", "slow"), 400
 
 # Figures that tests hand over with the `result` fixture, in the order they came.
 _results: list[tuple[str, dict[str, object]]] = []
-_failed: set[str] = set()
 
 Result = Callable[..., None]
 
@@ -70,7 +57,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.fixture
 def result(request: pytest.FixtureRequest) -> Result:
-    """Call it with figures (`result(rounds=5, lost=0)`) that `make prove` shall write down beside the test's name."""
+    """Call it with figures (`result(rounds=5, lost=0)`) to print beside the test's name in the summary."""
     name = request.node.nodeid
 
     def note(**figures: object) -> None:
@@ -92,33 +79,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"{name}: " + ", ".join(f"{key}={value}" for key, value in figures.items()))
 
 
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    if report.failed:
-        _failed.add(report.nodeid)
-
-
 def pytest_sessionfinish(session: pytest.Session) -> None:
     if scale.proving() and _results and not hasattr(session.config, "workerinput"):
-        write_results(RESULTS, time.strftime("%Y-%m-%d"), _results, _failed)
         seeds.remember()
-
-
-def write_results(path: Path, day: str, results: list[tuple[str, dict[str, object]]], failed: set[str]) -> None:
-    """The page of proofs: the latest run of each test. Rows of tests that no longer exist are dropped."""
-    rows = dict[str, str]()
-    if path.exists():
-        lines = (line for line in path.read_text().splitlines() if line.startswith("| `"))
-        rows = {name: line for line in lines if still_there(name := line.split("`")[1])}
-    system = f"Linux {platform.release()}, {os.cpu_count()} cores, Python {platform.python_version()}"
-    for name, figures in results:
-        shown = ", ".join(f"{key} {value}" for key, value in figures.items())
-        rows[name] = f"| `{name}` | {day} | {'FAILED' if name in failed else 'passed'} | {shown} | {system} |"
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text("\n".join([PROOFS_HEAD, *(rows[name] for name in sorted(rows))]) + "\n")
-
-
-def still_there(name: str) -> bool:
-    """Whether the test file of a node id still has that test."""
-    file, _, function = name.partition("::")
-    path = REPOSITORY / file
-    return path.exists() and f"def {function.partition('[')[0]}(" in path.read_text()

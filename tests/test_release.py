@@ -174,7 +174,16 @@ def test_nothing_is_in_them_that_should_not_be(wheel: Path, sdist: Path) -> None
 def test_extras_that_users_are_told_to_install_exist_and_are_explained() -> None:
     extras = PYPROJECT["project"]["optional-dependencies"]
     places = [*(ROOT / "moldau").rglob("*.py"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.md")]
-    named = {name for path in places for name in re.findall(r"moldau\[([\w,-]+)\]", path.read_text())}
+    mention = re.compile(r"""(?:'moldau\[|'\.\[|install_command\(")([\w,-]+)""")
+    named = {name for path in places for name in mention.findall(path.read_text())}
+    assert "streams" in named
     assert {extra for name in named for extra in name.split(",")} <= set(extras)
     page = (ROOT / "docs" / "install.md").read_text()
     assert [extra for extra in extras if f"| `{extra}` |" not in page] == []
+
+
+def test_nothing_suggests_installing_moldau_by_name() -> None:
+    """It is on no package index, where the name could belong to someone else."""
+    by_name = r"pip install .?moldau(\[[^]]*\])?(['\"`]| *$)"
+    found = subprocess.run(["git", "grep", "-nE", by_name, "--", ":!tests"], cwd=ROOT, capture_output=True, text=True)
+    assert found.stdout == ""

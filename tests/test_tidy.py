@@ -13,6 +13,7 @@ import subprocess
 import tomllib
 from collections.abc import Iterator
 from functools import cache
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -130,14 +131,12 @@ PATH_IN_TEXT = re.compile(
     r"`((?:[\w.-]+/)+[\w.-]+\.(?:py|md|toml|c|h|sh|xml|txt|json)|(?:moldau|tests|bench|docs|tools|deploy|examples)/[\w./-]*)`"
 )
 LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
-# Written by a run, not kept in git.
-MADE_BY_RUNS = {"bench/results.json", "docs/results/"}
 
 
 def dead_paths(page: Path) -> list[str]:
     text = page.read_text(encoding="utf-8")
     links = [link for link in LINK.findall(text) if "://" not in link and not link.startswith("mailto:")]
-    named = [name for name in PATH_IN_TEXT.findall(text) if name not in MADE_BY_RUNS]
+    named = PATH_IN_TEXT.findall(text)
     dead = [link for link in links if not (page.parent / link).exists()]
     return dead + [name for name in named if not ((ROOT / name).exists() or (page.parent / name).exists())]
 
@@ -168,7 +167,7 @@ def test_sections_that_links_lead_to_exist() -> None:
 
 
 def test_every_part_of_the_package_has_its_place_in_the_layer_contract() -> None:
-    """import-linter passes over a package that no contract names."""
+    """import-linter ignores a package that no contract names."""
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     layers = " ".join(next(contract for contract in contracts if contract["id"] == "layers")["layers"])
     named = set(re.findall(r"[\w.]+", layers))
@@ -182,3 +181,30 @@ def test_every_part_of_the_package_has_its_place_in_the_layer_contract() -> None
     above = {f"moldau.{name}" for name in ("client", "console", "connect", "streams", "eventstore", "registry")}
     wire_only = next(contract for contract in contracts if contract["id"] == "wire-only")
     assert (packages & above) - set(wire_only["source_modules"]) == set()
+
+
+def import_cycle(modules: dict[str, ast.Module]) -> list[str]:
+    """One cycle among `modules`, or none. Imports inside functions and under TYPE_CHECKING count too."""
+    imports = {name: set() for name in modules}
+    for name, tree in modules.items():
+        for node in statements(tree):
+            if isinstance(node, ast.Import):
+                imports[name] |= {alias.name for alias in node.names}
+            elif isinstance(node, ast.ImportFrom):
+                inner = (f"{node.module}.{alias.name}" for alias in node.names)
+                imports[name] |= {each if each in modules else node.module for each in inner}
+    try:
+        TopologicalSorter(imports).prepare()
+    except CycleError as error:
+        return error.args[1]
+    return []
+
+
+def test_no_import_cycle() -> None:
+    names = {path: short(path).removesuffix(".py").removesuffix("/__init__") for path in python_files("moldau")}
+    assert import_cycle({name.replace("/", "."): trees()[path] for path, name in names.items()}) == []
+
+
+def test_the_check_for_import_cycles_sees_a_deferred_import() -> None:
+    modules = {"p.a": ast.parse("from p import b"), "p.b": ast.parse("def f():\n    from p.a import g")}
+    assert set(import_cycle(modules)) == {"p.a", "p.b"}

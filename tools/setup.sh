@@ -1,12 +1,11 @@
 #!/bin/sh
-# Makes a checkout able to run (`setup.sh run`) or to run, test and measure (`setup.sh all`).
+# Prepares a checkout: `setup.sh run|check|test|prove` installs what that make target needs, and no more.
 #
-# Wants git, make and a Python of 3.11 or newer. Safe to repeat; quick when there is nothing to do: each step leaves a
-# stamp that names what it was made from. What cannot be had here (no apt-get, no network) is said, not fatal, unless
-# the broker itself cannot run without it: the tests that need it are skipped and say so.
+# Needs git, make and Python 3.11 or newer. It is safe to repeat: each step leaves a stamp that names its inputs.
+# A system package or toolchain that cannot be installed is reported, and the tests that need it are skipped.
 set -eu
 cd "$(dirname "$0")/.."
-what=${1:-all}
+what=${1:-test}
 venv=.venv
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -87,31 +86,61 @@ hash_of() { cat "$@" | cksum; }
 
 [ -x "$venv/bin/python" ] && "$venv/bin/python" -c 'import pip' 2>/dev/null || make_venv
 
-key=$(hash_of requirements/dev.txt pyproject.toml)
-if ! fresh .installed "$key" || [ ! -x "$venv/bin/moldau" ]; then
-    say "Python packages at the versions of requirements/dev.txt"
-    "$venv/bin/python" -m pip install -q --disable-pip-version-check -r requirements/dev.txt
-    "$venv/bin/python" -m pip install -q --disable-pip-version-check --no-deps --no-build-isolation -e .
-    stamp .installed "$key"
-fi
-[ "$what" = run ] && exit 0
+system_packages() {
+    missing=
+    for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven \
+        strace:strace logrotate:logrotate pgbouncer:pgbouncer chromium:chromium promtool:prometheus \
+        amtool:prometheus-alertmanager; do
+        command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"
+    done
+    # Debian keeps the server's programs off the PATH.
+    command -v postgres >/dev/null 2>&1 || ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
+    for pair in stdio.h:libc6-dev openssl/ssl.h:libssl-dev; do
+        echo "#include <${pair%%:*}>" | cc -E -x c -o /dev/null - 2>/dev/null || missing="$missing ${pair##*:}"
+    done
+    # One call is much faster than many, but fails as a whole if one package is unknown.
+    if [ -n "$missing" ] && ! apt $missing; then
+        for package in $missing; do
+            apt "$package" || say "$package could not be installed: the tests that need it will be skipped"
+        done
+    fi
+    # Newer Debian releases have no Java 17; a later version runs Apache Kafka as well.
+    command -v javac >/dev/null 2>&1 || apt default-jdk-headless || true
+}
 
-# Commands the tests and benchmarks use, and the packages they come in.
-for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven strace:strace logrotate:logrotate pgbouncer:pgbouncer chromium:chromium promtool:prometheus amtool:prometheus-alertmanager; do
-    command -v "${pair%%:*}" >/dev/null 2>&1 || apt "${pair##*:}" || say "${pair%%:*} is not to be had here: what needs it will be skipped"
-done
-# Debian keeps the server's programs off the PATH.
-if ! command -v postgres >/dev/null 2>&1 && ! ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1; then
-    apt postgresql || say "PostgreSQL is not to be had here: what needs it will be skipped"
-fi
-# Debian moves on from Java 17: any newer one runs the peer as well.
-command -v java >/dev/null 2>&1 || apt default-jre-headless || true
-if command -v cc >/dev/null 2>&1 && ! printf '#include <stdio.h>\nint main(void){return 0;}\n' | cc -x c -o /dev/null - 2>/dev/null; then
-    apt libc6-dev || say "no C library headers: the load generators cannot be built"
-fi
-if command -v cc >/dev/null 2>&1 && ! printf '#include <openssl/ssl.h>\n' | cc -E -x c -o /dev/null - 2>/dev/null; then
-    apt libssl-dev || say "no headers of OpenSSL: the load generators cannot be built"
-fi
+pip_install() { "$venv/bin/python" -m pip install -q --disable-pip-version-check "$@"; }
+
+python_packages() {
+    key=$(hash_of requirements/dev.txt pyproject.toml)
+    if fresh .installed "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
+    if [ "$what" = run ]; then
+        if fresh .installed-base "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
+        say "Moldau and its base dependencies"
+        pip_install -c requirements/dev.txt -e .
+        stamp .installed-base "$key"
+    else
+        say "Python packages at the versions of requirements/dev.txt"
+        pip_install -r requirements/dev.txt
+        pip_install --no-deps --no-build-isolation -e .
+        stamp .installed "$key"
+    fi
+}
+
+case $what in
+run | check)
+    python_packages
+    exit 0
+    ;;
+test | prove)
+    system_packages &
+    python_packages
+    wait
+    ;;
+*)
+    say "unknown target $what: use run, check, test or prove"
+    exit 2
+    ;;
+esac
 
 key=$(hash_of bench/*.c bench/*.h)
 if command -v cc >/dev/null 2>&1 && ! fresh .generators "$key"; then
@@ -126,5 +155,5 @@ if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
         "$venv/bin/python" -m tests.support.peer fetch && stamp .peer "$key" || say "Apache Kafka could not be fetched: what needs it will be skipped"
     fi
 fi
-# Clients of other languages, into the user's cache, where their toolchains are: what is not built is skipped and said.
-"$venv/bin/python" -m tests.support.foreign
+# Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
+"$venv/bin/python" -m tests.support.foreign "$what"

@@ -21,6 +21,8 @@ from tests.support.containers import PATIENCE_S, Container, Network
 from tests.support.deployment import DEPLOY
 from tests.support.members import wait_until
 
+pytestmark = pytest.mark.prove  # Helm takes minutes to build
+
 CHART = DEPLOY / "helm" / "moldau"
 NAMESPACE, NAME = "streaming", "my-moldau"
 NODES = f"{NAME}-nodes.{NAMESPACE}.svc"

@@ -50,6 +50,7 @@ def test_javas_client_with_each_assignor(name: str, broker: BrokerProcess) -> No
     assert story == {"by_time": [2, -1], "groups": dict.fromkeys(ASSIGNORS, GROUP), "deleted": True}
 
 
+@pytest.mark.prove
 def test_rusts_client(broker: BrokerProcess) -> None:
     story, _ = told("rskafka", broker)
     assert story == {"ends": [0, COUNT]}

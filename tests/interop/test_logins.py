@@ -233,7 +233,9 @@ CLIENTS: dict[str, Callable[[Way, str, Path], list[str]]] = {
 CANNOT = {("kcat", "OAUTHBEARER"), *(("rskafka", mechanism) for mechanism in LISTENERS if mechanism != "PLAIN")}
 
 
-@pytest.mark.parametrize("name", CLIENTS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.prove if name in foreign.RARELY_NEEDED else ()) for name in CLIENTS]
+)
 def test_every_way_in(name: str, ways: dict[str, Way], tmp_path: Path) -> None:
     mine = [way for mechanism, way in ways.items() if (name, mechanism) not in CANNOT]
     with ThreadPoolExecutor(len(mine)) as pool:

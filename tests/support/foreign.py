@@ -117,6 +117,10 @@ CLIENTS: dict[str, Foreign] = {
 }
 
 
+# Slow to build and rarely needed: only `make prove` and `make bench` build them. Their tests are marked `prove`.
+RARELY_NEEDED = {"rskafka", "helm", "kafka-connect"}
+
+
 def home(client: Foreign) -> Path:
     """Where it is or will be built: a folder of the user's cache that is named for its sources."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
@@ -171,7 +175,8 @@ def command(name: str, *arguments: str) -> tuple[list[str], Path]:
     client = CLIENTS[name]
     place = home(client)
     if not place.exists():
-        tools.unavailable(f"{lacking(client) or name} (make setup builds the {name} client)")
+        target = "setup-prove" if name in RARELY_NEEDED else "setup"
+        tools.unavailable(f"{lacking(client) or name} (make {target} builds the {name} client)")
     return [*(client.others[program] if program else client.run), *arguments], place
 
 
@@ -183,11 +188,12 @@ def run(name: str, *arguments: str, timeout_s: float = 100.0) -> str:
     return done.stdout
 
 
-def build_all() -> None:
+def build_all(*, prove: bool) -> None:
     """For the set-up script: builds what can be built, and says what cannot."""
+    wanted = [client for client in CLIENTS.values() if prove or client.name not in RARELY_NEEDED]
     # Two runs of Maven at once may break each other's downloads.
-    by_maven = [client for client in CLIENTS.values() if "mvn" in client.needs]
-    others = [client for client in CLIENTS.values() if "mvn" not in client.needs]
+    by_maven = [client for client in wanted if "mvn" in client.needs]
+    others = [client for client in wanted if "mvn" not in client.needs]
     with ThreadPoolExecutor(2) as lanes:
         for _ in lanes.map(_build_each, (others, by_maven)):
             pass
@@ -209,4 +215,4 @@ def _build_each(clients: Sequence[Foreign]) -> None:
 
 
 if __name__ == "__main__":
-    build_all()
+    build_all(prove=sys.argv[1:] == ["prove"])

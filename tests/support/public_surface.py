@@ -9,7 +9,14 @@ import json
 
 import click
 
-PACKAGES = ("moldau", "moldau.testing", "moldau.connect", "moldau.connect.testing", "moldau.streams", "moldau.eventstore")
+PACKAGES = (
+    "moldau",
+    "moldau.testing",
+    "moldau.connect",
+    "moldau.connect.testing",
+    "moldau.streams",
+    "moldau.eventstore",
+)
 
 
 def parameters(function):

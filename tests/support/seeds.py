@@ -1,6 +1,6 @@
 """Which seeds a simulation runs: the same ones in every `make test`, and in each `make prove` those that come next.
 
-`docs/results/seeds.json` has where the last proofs ended. A seed that fails runs again alone with SEED=... in the
+`tests/proof_seeds.json` has where the last proofs ended. A seed that fails runs again alone with SEED=... in the
 environment; the failure says how.
 """
 
@@ -16,7 +16,7 @@ import pytest
 
 from tests.support import scale
 
-ENDS = Path(__file__).parents[2] / "docs" / "results" / "seeds.json"
+ENDS = Path(__file__).parents[2] / "tests" / "proof_seeds.json"
 
 # Where the proofs of this session ended, by the name of their seeds.
 proven: dict[str, int] = {}

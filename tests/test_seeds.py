@@ -1,0 +1,33 @@
+"""Each `make prove` continues with the seeds after those of the last one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support import seeds
+
+
+def test_proofs_continue_where_the_last_ones_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = tmp_path / "seeds.json"
+    monkeypatch.setattr(seeds, "ENDS", page)
+    monkeypatch.setattr(seeds, "proven", {})
+    monkeypatch.setenv("PROVE", "1")
+    monkeypatch.delenv("SEED", raising=False)
+    ran: list[int] = []
+    for _ in range(2):
+        each = seeds.Seeds("some", test=1, prove=5, piece=3)
+        for piece in each.pieces():
+            each.run(piece.values[0], ran.append)
+        seeds.remember(page)
+    assert ran == list(range(10))
+    seeds.proven.clear()
+    failing = seeds.Seeds("some", test=1, prove=5, piece=3)
+    with pytest.raises(AssertionError, match=r"seed 10: lost\nagain: SEED=10 .*test_seeds.py::test_proofs_continue"):
+        failing.run(10, _fail)
+    assert seeds.proven == {}
+
+
+def _fail(_seed: int) -> None:
+    raise AssertionError("lost")
