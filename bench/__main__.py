@@ -1,6 +1,6 @@
-"""`python -m bench [row...]`: both brokers in one run, interleaved rounds, a table and bench/results.json.
+"""`python -m bench [row...]`: both brokers in one run, in interleaved rounds.
 
-Ends with 1 when a blocking figure is missed.
+Exits with 1 if a target is missed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException
 
-from bench import jit
+from bench import jit, report
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
@@ -31,7 +31,6 @@ from bench.transactional import transactional_rows
 from tests.support import peer
 from tests.support.process import StartFailed
 
-RESULTS = Path(__file__).parent / "results.json"
 # These end a row and not the run: the other figures are kept. AssertionError: something did not come in time.
 FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError)
 
@@ -74,9 +73,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     print(table(measured))
     print("\nmode: what acks=all means. page-cache: written; synced: on disk (the peer then has flush.messages=1).")
     print("cores: CPU of the broker process over time, moldau / peer. spread: widest range of rounds over its median.")
-    if not options.rows or options.output != RESULTS:
+    if options.output:
         write_results(options.output, measured)
-        print(f"written: {options.output}")
+    if options.save:
+        report.save([row.as_result() for row in measured])
     missed = [row.figure.name for row in measured if row.met is False]
     if missed:
         print(f"MISSED: {'; '.join(missed)}")
@@ -87,15 +87,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names (all; then results.json is kept)")
+    parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names (default: all)")
     parser.add_argument("--list", action="store_true", help="name the rows and end")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
     parser.add_argument("--rounds", type=int, help="interleaved rounds per row")
     parser.add_argument("--seconds", type=float, help="length of a round of small requests")
     parser.add_argument("--sides", default="moldau,peer", help="moldau,peer or one of them")
     parser.add_argument("--directory", help="where the brokers' data goes (default: the temporary folder)")
-    parser.add_argument("--output", type=Path, default=RESULTS, help="where the results go")
-    return parser.parse_args(arguments)
+    parser.add_argument("--output", type=Path, help="write the results of this run to a JSON file")
+    parser.add_argument("--save", action="store_true", help="update bench/results.json and the figures in the docs")
+    options = parser.parse_args(arguments)
+    if options.save and (options.quick or set(options.sides.split(",")) != {"moldau", "peer"}):
+        parser.error("--save needs full rounds on both sides: leave out --quick and --sides")
+    return options
 
 
 def wanted(rows: Sequence[Row], words: Sequence[str]) -> list[Row]:
