@@ -1,1 +1,1 @@
-"""The web console: pages about a cluster, rendered on the server. It knows brokers by the wire only."""
+"""The web console: server-rendered pages about a cluster. It reaches brokers only through the Kafka protocol."""

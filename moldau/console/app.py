@@ -1,7 +1,4 @@
-"""The console's HTTP side: from a request to a page's function and back. Starlette carries it.
-
-Here are cookies, forms, logins and what becomes of errors. Never here: what a page shows (`pages/`).
-"""
+"""The console's Starlette application: routing, cookies, forms, login and error pages. Page content is in `pages/`."""
 
 from __future__ import annotations
 
@@ -24,34 +21,36 @@ from starlette.types import Receive, Scope, Send
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
-from moldau.console.failures import describe
+from moldau.console.failures import PageError, describe
 from moldau.console.guard import Guard
 from moldau.console.logins import Login, Session
 from moldau.console.observing import Observing
-from moldau.console.page import Context, Handler, Page, PageError
+from moldau.console.page import Context, Handler, Page
 from moldau.console.site import Site
 from moldau.console.targets import TOKEN, Target, subject_of
 from moldau.core.base.errors import KafkaError, MoldauError
 
 log = logging.getLogger("moldau.console")
 
-FORM_MAX = 4 << 20  # a record that is sent again stands in a form
+FORM_MAX = 4 << 20  # a form may hold a whole record
 FIELDS_MAX = 2000
 STATIC = Path(__file__).parent / "static"
 
 
-def build(site: Site) -> Guard:
+def build(site: Site, pages: Sequence[Page]) -> Guard:
     """The ASGI application."""
     routes = [
         Mount("/static", _Assets(directory=STATIC)),
         Route("/", partial(_start, site)),
-        Route("/c/{cluster}", partial(_cluster, site)),
+        Route("/c/{cluster}", partial(_cluster, site, pages)),
         Route("/c/{cluster}/login", partial(_show_login, site)),
         Route("/c/{cluster}/login", partial(_log_in, site), methods=["POST"]),
         Route("/c/{cluster}/logout", partial(_log_out, site), methods=["POST"]),
         *(
-            Route(f"/c/{{cluster}}{each.path}", partial(_answer, site, page, each.handler), methods=[each.method])
-            for page in site.pages
+            Route(
+                f"/c/{{cluster}}{each.path}", partial(_answer, site, pages, page, each.handler), methods=[each.method]
+            )
+            for page in pages
             for each in page.routes
         ),
         Route("/{rest:path}", partial(_missing, site)),
@@ -59,7 +58,7 @@ def build(site: Site) -> Guard:
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
-        observing = Observing(site)
+        observing = Observing(site, pages)
         observing.start()
         try:
             yield
@@ -71,7 +70,7 @@ def build(site: Site) -> Guard:
 
 
 class _Rooted:
-    """Answers below a path, whether a reverse proxy takes it off or leaves it on."""
+    """Serves below a path prefix, whether or not the reverse proxy strips it."""
 
     def __init__(self, app: Starlette, root: str) -> None:
         self._app = app
@@ -96,8 +95,8 @@ async def _start(site: Site, _: Request) -> Response:
     return RedirectResponse(site.url("c", next(iter(site.targets))), 303)
 
 
-async def _cluster(site: Site, request: Request) -> Response:
-    first = next(page for page in site.pages if page.title)
+async def _cluster(site: Site, pages: Sequence[Page], request: Request) -> Response:
+    first = next(page for page in pages if page.title)
     return RedirectResponse(site.url("c", request.path_params["cluster"], *first.path.strip("/").split("/")), 303)
 
 
@@ -105,8 +104,8 @@ async def _missing(site: Site, _: Request) -> Response:
     return _error_page(site, 404, "There is no such page.")
 
 
-async def _answer(site: Site, page: Page, handler: Handler, request: Request) -> Response:
-    """One page's function, for one user."""
+async def _answer(site: Site, pages: Sequence[Page], page: Page, handler: Handler, request: Request) -> Response:
+    """Authenticate a request and call the page's handler."""
     found = _session(site, request)
     session = found or site.sessions.begin()
     before = session.id
@@ -114,41 +113,48 @@ async def _answer(site: Site, page: Page, handler: Handler, request: Request) ->
     try:
         target = _target(site, request)
         if found is None and request.headers.get("sec-fetch-site") == "cross-site":
-            return HTMLResponse(site.render("again.html"))  # the strict cookie comes with the next request only
+            return HTMLResponse(site.render("again.html"))  # the SameSite=Strict cookie comes with the next request
         form = await _form(request)
         if request.method == "POST" and not session.has_csrf(_csrf(request, form)):
-            raise PageError("The page was too old, or of another session. Go back, load it again and repeat.", 403)
+            raise PageError("The form has expired or belongs to another session. Go back, reload and try again.", 403)
         login = await run_in_threadpool(_login, site, session, target)
         if login is None:
             return _to_login(site, target, request)
-        context = _context(site, session, login, request, form, page)
+        context = _context(site, pages, session, login, request, form, page)
         response = await run_in_threadpool(handler, context)
-    except Exception as error:  # noqa: BLE001 - whatever it is, the user gets a page
+    except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error, context)
     return _with_cookie(site, request, response, session, before if found else "")
 
 
 def _login(site: Site, session: Session, target: Target) -> Login | None:
-    """The login of a session at a cluster; None where it has to log in first."""
+    """The session's login for a cluster; None if the user must log in first."""
     if target.name in session.logins:
         return session.logins[target.name]
     if target.mechanisms():
         return None
     if site.options.login_always:
         raise PageError(
-            f"{target.name} takes no SASL login, so the console shows it on 127.0.0.1 only, not to other machines.", 403
+            f"{target.name} has no SASL login, so the console shows it only on 127.0.0.1, not to other machines.", 403
         )
     return site.sessions.nobody(target)
 
 
 def _context(
-    site: Site, session: Session, login: Login, request: Request, form: Sequence[tuple[str, str]], page: Page
+    site: Site,
+    pages: Sequence[Page],
+    session: Session,
+    login: Login,
+    request: Request,
+    form: Sequence[tuple[str, str]],
+    page: Page,
 ) -> Context:
     lists: dict[str, list[str]] = defaultdict(list)
     for name, value in (*request.query_params.multi_items(), *form):
         lists[name].append(value)
     return Context(
         site=site,
+        pages=pages,
         session=session,
         login=login,
         params={key: value for key, value in request.path_params.items() if key != "cluster"},
@@ -167,14 +173,14 @@ def _failed(
     known = describe(error)
     if known is None:
         log.exception("%s %s failed", request.method, quote(request.scope["path"]))
-        known = 500, "This is a bug in moldau: the console's log has more."
+        known = 500, "This is a bug in moldau: see the console's log."
     status, message = known
     target = site.targets.get(request.path_params.get("cluster", ""))
     if status == 401 and target is not None and target.name in session.logins:
         site.sessions.log_out(session, target)  # the password was changed, or the token has expired
         return _to_login(site, target, request)
     if request.headers.get("hx-request"):
-        # A part of a page cannot show an error: what refreshes itself stays as it is, all else becomes a whole page.
+        # An htmx fragment cannot show an error: ignore a failed auto-refresh, otherwise load the whole page.
         own = "x-refresh" in request.headers
         return Response(
             status_code=204, headers={} if own else {"hx-redirect": f"{site.options.root}{_asked_for(request)}"}
@@ -184,14 +190,14 @@ def _failed(
 
 
 def _came_from(site: Site, request: Request) -> str:
-    """The path of the page of ours that had the form."""
+    """The path of the console page that submitted the form."""
     parts = urlsplit(request.headers.get("referer", ""))
     path = f"{parts.path}?{parts.query}" if parts.query else parts.path
     return path if path.startswith(f"{site.options.root}/c/") else ""
 
 
 def _error_page(site: Site, status: int, message: str, **more: Any) -> Response:
-    """`more`: what else is known: the target, the page to go back to, and the context, which brings the navigation."""
+    """`more` holds optional template values: `target`, `back`, and `context` for the navigation."""
     return HTMLResponse(site.render("error.html", status=status, message=message, **more), status)
 
 
@@ -203,7 +209,7 @@ async def _show_login(site: Site, request: Request) -> Response:
     session = found or site.sessions.begin()
     try:
         response = await run_in_threadpool(_login_page, site, _target(site, request), session, _next(request), "", "")
-    except Exception as error:  # noqa: BLE001 - whatever it is, the user gets a page
+    except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error)
     return _with_cookie(site, request, response, session, session.id if found else "")
 
@@ -229,9 +235,9 @@ async def _log_in(site: Site, request: Request) -> Response:
         target = _target(site, request)
         form = await _form(request)
         if not session.has_csrf(_csrf(request, form)):
-            raise PageError("The login page was too old. Load it again and repeat.", 403)
+            raise PageError("The login page has expired. Reload it and try again.", 403)
         response = await run_in_threadpool(_try_login, site, target, session, dict(form))
-    except Exception as error:  # noqa: BLE001 - whatever it is, the user gets a page
+    except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error)
     return _with_cookie(site, request, response, session, "")
 
@@ -251,7 +257,7 @@ def _try_login(site: Site, target: Target, session: Session, form: Mapping[str, 
 
 
 def _accepted(ways: Sequence[Connection]) -> Connection:
-    """The first that the broker takes. Raises what it says of the last one."""
+    """The first connection that the broker accepts. Raises the error of the last one."""
     for each in ways[:-1]:
         with suppress(LoginFailed, KafkaError):
             each.check()
@@ -274,13 +280,13 @@ def _to_login(site: Site, target: Target, request: Request) -> Response:
     if request.method == "GET":
         then = _asked_for(request)
     address = site.url("c", target.name, "login", next=then)
-    if request.headers.get("hx-request"):  # a part of a page was asked for: the whole page has to go
+    if request.headers.get("hx-request"):  # redirect the whole page, not the fragment
         return Response(status_code=204, headers={"hx-redirect": address})
     return RedirectResponse(address, 303)
 
 
 def _asked_for(request: Request) -> str:
-    """The path and query as they were asked for, without what the proxy has in front."""
+    """The requested path and query, without the proxy's prefix."""
     path = quote(request.scope["path"], safe="/")
     return f"{path}?{request.url.query}" if request.url.query else path
 
@@ -290,7 +296,7 @@ def _next(request: Request) -> str:
 
 
 def _own_path(site: Site, target: Target, then: str) -> str:
-    """Where to go after a login: never to another site."""
+    """The redirect target after a login. It is never another site."""
     parts = urlsplit(then)
     if then.startswith("/c/") and not parts.netloc and "\\" not in then:
         return f"{site.options.root}{then}"
@@ -301,13 +307,13 @@ def _own_path(site: Site, target: Target, then: str) -> str:
 
 
 def _cookie_name(request: Request) -> str:
-    """Browsers do not tell the ports of a machine apart: two consoles would log each other out."""
+    """Cookies are not scoped by port, so the name contains it: otherwise two consoles would log each other out."""
     port = request.url.port
     return f"moldau-console-{port}" if port else "moldau-console"
 
 
 def _session(site: Site, request: Request) -> Session | None:
-    # What a page asks by itself does not keep a session alive that nobody uses.
+    # Auto-refresh requests do not keep an idle session alive.
     used = "x-refresh" not in request.headers
     return site.sessions.find(request.cookies.get(_cookie_name(request), ""), used=used)
 
@@ -328,23 +334,23 @@ def _with_cookie(site: Site, request: Request, response: Response, session: Sess
 def _target(site: Site, request: Request) -> Target:
     name = request.path_params["cluster"]
     if name not in site.targets:
-        raise PageError(f"No cluster is called {name!r} here.", 404)
+        raise PageError(f"There is no cluster named {name!r}.", 404)
     return site.targets[name]
 
 
 async def _form(request: Request) -> list[tuple[str, str]]:
-    """The fields of a form. Raises PageError for one that is too large or none at all."""
+    """The fields of a POSTed form. Raises PageError if it is too large or malformed."""
     if request.method != "POST":
         return []
     body = bytearray()
     async for chunk in request.stream():
         body += chunk
         if len(body) > FORM_MAX:
-            raise PageError(f"A form may have {FORM_MAX >> 20} MiB.", 413)
+            raise PageError(f"The form is larger than {FORM_MAX >> 20} MiB.", 413)
     try:
         return parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX, errors="strict")
     except ValueError:
-        raise PageError("That is no form of this console.") from None
+        raise PageError("The form data is invalid.") from None
 
 
 def _csrf(request: Request, form: Sequence[tuple[str, str]]) -> str:

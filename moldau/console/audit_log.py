@@ -1,4 +1,4 @@
-"""The newest events of the brokers' audit log, read from its topic as the user who asks. Never here: pages."""
+"""Reads the newest events of the audit topic, with the permissions of the logged-in user."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from moldau.client.wire import Brokers
 
 SETTING = "moldau.audit.topic"
 PREFIX = "moldau.audit."
-READ_S = 3.0  # an answer that takes longer shows what has come
+READ_S = 3.0  # after this time, the events read so far are shown
 PART_BYTES = 1 << 20
 
 
@@ -33,12 +33,12 @@ class Event(NamedTuple):
     data: Mapping[str, Any]
 
     def matches(self, text: str) -> bool:
-        """Whether it holds the text, wherever."""
+        """Whether any field contains the text, ignoring case."""
         return text.lower() in json.dumps(self._replace(data=dict(self.data))._asdict(), ensure_ascii=False).lower()
 
 
 class Events(NamedTuple):
-    """The newest first. `first`: the offset of the oldest; 0 where there are none before it."""
+    """Events, newest first. `first` is the offset of the oldest, or 0 if there are no earlier ones."""
 
     events: list[Event]
     first: int
@@ -46,14 +46,14 @@ class Events(NamedTuple):
 
 
 def audit_topic(brokers: Brokers) -> str | None:
-    """The topic that the brokers write their log to; None where they do not, "" where they do not tell."""
+    """The brokers' audit topic; None if there is none or they do not report it."""
     node = min(brokers.nodes())
     found = broker_settings(brokers, node, [SETTING])
     return (found[0].value or None) if found else None
 
 
 def newest(connection: Connection, topic: str, count: int, before: int | None = None) -> Events:
-    """The last `count` events before an offset, or of all. Raises KafkaError, Unreachable."""
+    """The last `count` events before an offset, or before the end. Raises KafkaError, Unreachable."""
     key = (topic, 0)
     with BulkReader(connection, partition_max_bytes=PART_BYTES, max_wait_ms=100) as reader:
         start, end = (reader.offsets([key], where)[key] for where in (EARLIEST, LATEST))
@@ -73,7 +73,7 @@ def newest(connection: Connection, topic: str, count: int, before: int | None = 
 
 
 def event(offset: int, line: bytes) -> Event:
-    """One line; what is none of the log is shown as what it is."""
+    """Parse one line. An invalid line becomes an event of the kind `unknown`."""
     try:
         said = json.loads(line)
         data = said["data"]
@@ -93,7 +93,7 @@ def event(offset: int, line: bytes) -> Event:
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         text = line[:200].decode(errors="replace")
-        return Event(offset, "", "unknown", "", "", "is no event of an audit log", False, text, "", {})
+        return Event(offset, "", "unknown", "", "", "not an audit event", False, text, "", {})
 
 
 def _action(kind: str, data: Mapping[str, Any]) -> str:
@@ -104,10 +104,10 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
     if kind == "administration":
         return str(data.get("request") or "")
     return {
-        "opened": "the log begins",
-        "closed": "the broker stopped in order",
+        "opened": "the log was opened",
+        "closed": "the broker shut down cleanly",
         "lost": "events were lost",
-        "suppressed": "refusals were not written one by one",
+        "suppressed": "repeated denials were not logged individually",
     }.get(kind, "")
 
 

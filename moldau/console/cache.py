@@ -1,7 +1,4 @@
-"""Answers of a cluster that one login keeps: shown at once, refreshed in the background while somebody looks.
-
-Lives here: values by key with their age, and who loads them when. Never here: what is loaded.
-"""
+"""A login's cache of cluster data. Values are served immediately and refreshed in the background while in use."""
 
 from __future__ import annotations
 
@@ -18,11 +15,11 @@ Clock = Callable[[], float]
 
 
 SLOW_S = 1.0
-REST = 3  # times as long as the load took
+REST = 3  # after a slow failure, back off this many times as long as the load took
 
 
 class Timed(NamedTuple, Generic[T]):
-    """A value, how old it is, and why there is no newer one (empty: nothing is wrong)."""
+    """A value, its age, and the error of the last refresh, if any."""
 
     value: T
     age_s: float
@@ -31,16 +28,16 @@ class Timed(NamedTuple, Generic[T]):
 
 class _Entry:
     def __init__(self) -> None:
-        self.lock = threading.Lock()  # held while somebody loads
+        self.lock = threading.Lock()  # held during a load
         self.value: Any = None
         self.loaded_at: float | None = None
         self.problem = ""
         self.error: Exception | None = None
-        self.rest_until = 0.0  # a load that failed after a long wait is not waited for again before
+        self.rest_until = 0.0  # no blocking retry before this time
 
 
 class Cache:
-    """`fresh_s`: older values are loaded again behind the back of who asks; older than `stale_s`, before the answer."""
+    """Values older than `fresh_s` are refreshed in the background; those older than `stale_s`, before returning."""
 
     def __init__(self, executor: Executor, *, fresh_s: float = 4.0, stale_s: float = 12.0, now: Clock = time.monotonic):
         self._executor = executor
@@ -50,7 +47,7 @@ class Cache:
         self._entries: dict[str, _Entry] = {}
 
     def get(self, key: str, load: Callable[[], T]) -> Timed[T]:
-        """The value of `key`; `load` makes it and may block. Raises what it raises if there is no value yet."""
+        """The value of `key`, loaded by `load`, which may block. Its error is raised only if there is no value."""
         entry = self._entries.setdefault(key, _Entry())
         loaded_at = entry.loaded_at
         rests = entry.error is not None and self._now() < entry.rest_until
@@ -65,12 +62,12 @@ class Cache:
         return Timed(entry.value, max(0.0, self._now() - entry.loaded_at), entry.problem)
 
     def known(self, key: str) -> Any:
-        """The value of `key` if there is one, however old; else None."""
+        """The cached value of `key`, however old, or None."""
         entry = self._entries.get(key)
         return None if entry is None else entry.value
 
     def forget(self) -> None:
-        """Something was changed: whoever asks next waits for new values."""
+        """Drop all values, so that the next request sees a change."""
         self._entries = {}
 
     def _load(self, entry: _Entry, load: Callable[[], Any], *, wait: bool) -> None:
@@ -79,7 +76,7 @@ class Cache:
             return
         try:
             if entry.loaded_at is not None and entry.loaded_at >= asked_at:
-                return  # somebody else did while this one waited
+                return  # another thread loaded it meanwhile
             try:
                 entry.value = load()
                 entry.problem, entry.error = "", None
@@ -89,7 +86,7 @@ class Cache:
                 took_s = self._now() - asked_at
                 if took_s > SLOW_S:
                     entry.rest_until = self._now() + REST * took_s
-                if _is_refusal(error):  # what was allowed once is not shown any more
+                if _is_refusal(error):  # access was revoked: stop showing the old value
                     entry.value = entry.loaded_at = None
                 if entry.loaded_at is None:
                     raise

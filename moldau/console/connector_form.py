@@ -1,6 +1,6 @@
-"""A connector's settings as a form: what the worker knows of each, and what people sent back. Pure.
+"""Converts between a connector's config and the fields of its form.
 
-Secrets never reach a browser: their fields are empty, and an empty field leaves them as they are.
+Secrets never reach the browser: their fields are empty, and an empty field keeps the stored value.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ PREFIX = "set."
 _SECRET = re.compile(
     r"password|passwd|secret|token|credential|private|api[._-]?key|access[._-]?key|jaas|ssl\.key", re.I
 )
-# What a config provider fills in on the worker is no secret itself.
+# A config provider placeholder is not a secret.
 _PROVIDED = re.compile(r"\$\{[^}]*\}")
-# An address that holds a login, as postgresql://user:password@host.
+# A URL with credentials, such as postgresql://user:password@host.
 _LOGIN = re.compile(r"(://[^:/@\s]*:)[^@\s]+@")
 HIDDEN = "hidden"
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One setting. `is_set`: whether the connector has it; the value of a secret is not here."""
+    """One config. `is_set`: whether the connector has it. `value` is empty for a secret."""
 
     name: str
     value: str
@@ -35,24 +35,24 @@ class Field:
 
     @property
     def is_first(self) -> bool:
-        """Whether it stands above the fold."""
+        """Whether the field is shown without expanding the form."""
         return self.is_set or bool(self.check and (self.check.required or self.check.errors))
 
 
 def is_secret(name: str, value: str | None, check: SettingCheck | None = None) -> bool:
-    """Whether nothing may show the value."""
+    """Whether the value must be hidden."""
     if value is not None and (_PROVIDED.fullmatch(value) or value == ""):
         return False
     return bool((check and check.kind == "PASSWORD") or _SECRET.search(name) or _LOGIN.search(value or ""))
 
 
 def shown(config: Mapping[str, str]) -> dict[str, str]:
-    """Settings to be read, with secrets taken out."""
+    """The config for display, with secrets hidden."""
     return {name: HIDDEN if is_secret(name, value) else value for name, value in sorted(config.items())}
 
 
 def fields(config: Mapping[str, str], checks: Sequence[SettingCheck], before: Mapping[str, str]) -> list[Field]:
-    """Every setting that is there or could be: those that matter first. `before`: what the connector has now."""
+    """A field for each set or known config, important ones first. `before` is the connector's current config."""
     known = {check.name: check for check in checks}
     found = []
     for name in dict.fromkeys([*known, *sorted(config)]):
@@ -64,7 +64,7 @@ def fields(config: Mapping[str, str], checks: Sequence[SettingCheck], before: Ma
 
 
 def config_of(form: Mapping[str, str], before: Mapping[str, str]) -> dict[str, str]:
-    """The settings that a form means; `before`: what the connector has now. Raises ValueError."""
+    """The config that a submitted form describes. `before` is the connector's current config. Raises ValueError."""
     config = {}
     for field, text in form.items():
         if not field.startswith(PREFIX):

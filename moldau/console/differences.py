@@ -1,4 +1,4 @@
-"""What changed between two texts, line by line. Pure."""
+"""Line-by-line diffs for the schema page."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import difflib
 import json
 from typing import NamedTuple
 
-LINES_MAX = 5000  # comparing takes time by the square of it
+LINES_MAX = 5000  # diffing takes quadratic time
 CONTEXT = 3
 
 
 class Line(NamedTuple):
-    """`kind`: added, removed, place (where the next lines are), or nothing for what is the same."""
+    """`kind` is added, removed, place (a gap between hunks), or empty for an unchanged line."""
 
     kind: str
     text: str
 
 
 def differences(before: str, after: str) -> list[Line]:
-    """The changed lines with those around them. Empty: both are the same."""
+    """The changed lines with their context; empty if the texts are equal."""
     old, new = before.splitlines()[:LINES_MAX], after.splitlines()[:LINES_MAX]
     found = []
     for line in list(difflib.unified_diff(old, new, n=CONTEXT, lineterm=""))[2:]:
@@ -28,7 +28,7 @@ def differences(before: str, after: str) -> list[Line]:
 
 
 def pretty(text: str) -> str:
-    """JSON with a line for each value; anything else as it is."""
+    """Indent JSON; return other text unchanged."""
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
     except (ValueError, RecursionError):

@@ -1,13 +1,10 @@
-"""Keys and values as Confluent's serializers write them: JSON of a form, by a schema of the registry.
-
-Never here: how they are read again (`moldau.registry.decoding`).
-"""
+"""Serializes JSON from a form with a registry schema, in Confluent's wire format."""
 
 from __future__ import annotations
 
 import msgspec
 
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 from moldau.registry.client import RegistryClient
 from moldau.registry.decoding import BY_ID, resolved
 from moldau.registry.formats import exact_json, parse
@@ -19,7 +16,7 @@ def encode(client: RegistryClient, schema: str, text: str) -> bytes:
     Raises PageError, SchemaError and what the client raises.
     """
     if not schema:
-        raise PageError("Which schema? Name a subject, such as orders-value, or an id.")
+        raise PageError("Enter a subject, such as orders-value, or a schema id.")
     found = client.schema(int(schema)) if schema.isascii() and schema.isdigit() else client.version(schema)
     try:
         value = exact_json.loads(text)

@@ -1,10 +1,10 @@
-"""The filter language of messages: an expression in Python's grammar, with an interpreter of our own.
+"""The record filter language: a subset of Python's expression syntax, with its own interpreter.
 
     value["status"] == "failed" and "eu" in headers["region"]
 
-Names are key, value, headers, partition, offset, timestamp (ms). What a record lacks is None, and compares as neither
-larger nor smaller. There are no attributes, loops or own functions, so a record costs no more steps than the
-expression has parts. Pure.
+The names are key, value, headers, partition, offset and timestamp (ms). A missing field is None, and is neither larger
+nor smaller than anything. There are no attributes, loops or user functions, so evaluation takes at most one step per
+node of the expression.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ NAMES = ("key", "value", "headers", "partition", "offset", "timestamp")
 
 
 class BadExpression(ValueError):
-    """What is wrong with a filter, and where."""
+    """An invalid filter expression."""
 
 
 def compile_expression(text: str) -> Callable[[Names], bool]:
-    """A function from a record's names to whether it passes. Raises BadExpression."""
+    """A predicate over a record's fields. Raises BadExpression."""
     if len(text) > LENGTH_MAX:
-        raise BadExpression(f"a filter may have {LENGTH_MAX} characters")
+        raise BadExpression(f"a filter may have at most {LENGTH_MAX} characters")
     try:
         tree = ast.parse(text.strip(), mode="eval")
         parts = sum(1 for _ in ast.walk(tree))
         if parts > STEPS_MAX * 2:
-            raise BadExpression(f"a filter may have about {STEPS_MAX} parts")
+            raise BadExpression(f"a filter may have at most about {STEPS_MAX} parts")
         for node in ast.walk(tree):
             if isinstance(node, ast.Constant) and isinstance(node.value, float):
                 node.value = number(ast.get_source_segment(text.strip(), node) or repr(node.value))
@@ -48,7 +48,7 @@ def compile_expression(text: str) -> Callable[[Names], bool]:
     except SyntaxError as error:
         raise BadExpression(f"{error.msg} (character {error.offset})") from None
     except (RecursionError, MemoryError, ValueError) as error:
-        raise error if isinstance(error, BadExpression) else BadExpression("the filter cannot be read") from None
+        raise error if isinstance(error, BadExpression) else BadExpression("the filter cannot be parsed") from None
     return lambda names: bool(step(names))
 
 
@@ -62,14 +62,14 @@ def _step(node: ast.expr) -> Step:
 
 def _name(node: ast.Name) -> Step:
     if node.id not in NAMES:
-        raise BadExpression(f"{node.id} is no part of a record: there are {', '.join(NAMES)}; texts stand in quotes")
+        raise BadExpression(f"{node.id} is not a record field: use {', '.join(NAMES)}, or put a string in quotes")
     name = node.id
     return lambda names: names[name]
 
 
 def _constant(node: ast.Constant) -> Step:
     if not isinstance(node.value, str | int | float | bool | None):
-        raise BadExpression(f"{ast.unparse(node)[:60]} is neither a text nor a number")
+        raise BadExpression(f"{ast.unparse(node)[:60]} is neither a string nor a number")
     value = node.value
     return lambda _: value
 
@@ -81,7 +81,7 @@ def _items(node: ast.List | ast.Tuple | ast.Set) -> Step:
 
 def _subscript(node: ast.Subscript) -> Step:
     if isinstance(node.slice, ast.Slice):
-        raise BadExpression("there are no slices in filters")
+        raise BadExpression("filters do not support slices")
     container, index = _step(node.value), _step(node.slice)
 
     def take(names: Names) -> Any:
@@ -113,7 +113,7 @@ def _sign(node: ast.UnaryOp) -> Step:
 def _arithmetic(node: ast.BinOp) -> Step:
     calculate = _ARITHMETIC.get(type(node.op))
     if calculate is None:
-        raise BadExpression("filters calculate with + - * / % and numbers only")
+        raise BadExpression("filters support only + - * / % on numbers")
     left, right = _step(node.left), _step(node.right)
 
     def result(names: Names) -> Any:
@@ -144,7 +144,7 @@ def _comparison(node: ast.Compare) -> Step:
             try:
                 if not compare(*_comparable(one, other)):  # type: ignore[misc]
                     return False
-            except (TypeError, ArithmeticError, RecursionError):  # such as a text and a number, None, or NaN
+            except (TypeError, ArithmeticError, RecursionError):  # such as a string and a number, None, or NaN
                 return False
             one = other
         return True
@@ -156,7 +156,7 @@ def _call(node: ast.Call) -> Step:
     name = node.func.id if isinstance(node.func, ast.Name) else ""
     function = _FUNCTIONS.get(name)
     if function is None or node.keywords or len(node.args) != 1:
-        raise BadExpression(f"{ast.unparse(node)[:60]!r}: there are {', '.join(_FUNCTIONS)}, each of one thing")
+        raise BadExpression(f"{ast.unparse(node)[:60]!r}: the functions are {', '.join(_FUNCTIONS)}, with one argument")
     step = _step(node.args[0])
 
     def call(names: Names) -> Any:
@@ -200,7 +200,7 @@ def _exact(value: Any) -> Any:
 
 
 def _within(one: Any, other: Any) -> bool:
-    """`in`, where a text is searched in texts, names in objects, items in lists."""
+    """`in`: a substring of a string, a key of an object, or an item of a list."""
     if isinstance(other, str):
         return isinstance(one, str) and one in other
     return isinstance(other, dict | list) and one in other

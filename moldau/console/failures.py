@@ -1,4 +1,4 @@
-"""What a page says when something failed: the cause in words, and the HTTP status. Pure."""
+"""Maps exceptions to an HTTP status and a message for the user."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MISSING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TO
 
 
 class PageError(Exception):
-    """What the user asked for cannot be; the message says why, and what to do."""
+    """A request that cannot be fulfilled. The message gives the cause and the next step."""
 
     def __init__(self, message: str, status: int = 400) -> None:
         super().__init__(message)
@@ -29,7 +29,7 @@ class PageError(Exception):
 
 
 def describe(error: BaseException) -> tuple[int, str] | None:
-    """(status, what to say); None for what is a bug of ours."""
+    """(status, message); None if the error indicates a bug in Moldau."""
     if isinstance(error, PageError):
         return error.status, str(error)
     if isinstance(error, NotFound):
@@ -54,11 +54,11 @@ def describe(error: BaseException) -> tuple[int, str] | None:
 
 def _of_code(code: int, text: str) -> tuple[int, str]:
     if code in _LOGIN:
-        return 401, f"the broker refused the login: {text}"
+        return 401, f"the broker rejected the login: {text}"
     if code in _DENIED:
-        return 403, f"Your user has no right to this on the {_DENIED[ErrorCode(code)]}: it needs an ACL. {text}"
+        return 403, f"Your user is not authorized for this on the {_DENIED[ErrorCode(code)]}: it needs an ACL. {text}"
     if code in _MISSING:
         return 404, text
-    if code < 0:  # librdkafka's own: no answer, or none in time
+    if code < 0:  # librdkafka's own codes: no response in time
         return 503, text
     return 400, text

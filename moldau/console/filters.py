@@ -1,4 +1,4 @@
-"""How templates write numbers, sizes, times and texts of users. Pure."""
+"""Jinja filters that format numbers, sizes, times and untrusted text."""
 
 from __future__ import annotations
 
@@ -53,19 +53,19 @@ def moment(ms: int | None) -> str:
 
 
 def plain(text: str) -> str:
-    """A text of users on one line: control characters, and those that turn text around, are seen as what they are."""
+    """Untrusted text for one line: control and bidirectional formatting characters are made visible."""
     return "".join(each if each.isprintable() or each in _ORDINARY else _shown(each) for each in text)
 
 
 def block(text: str) -> str:
-    """As `plain`, over several lines."""
+    """Like `plain`, but keeps newlines and tabs."""
     return "".join(each if each in "\n\t" else plain(each) for each in text)
 
 
 def _shown(character: str) -> str:
     code = ord(character)
     if code < 0x20:
-        return chr(0x2400 + code)  # the pictures that Unicode has for them
+        return chr(0x2400 + code)  # Unicode's Control Pictures block
     return "\u2421" if code == 0x7F else f"\\u{code:04x}"
 
 

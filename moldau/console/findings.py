@@ -1,6 +1,6 @@
-"""What is wrong with a cluster, in words, with the next step: the first thing that people open a console for. Pure.
+"""The health findings of the overview page: each problem of a cluster with its next step. It does no I/O.
 
-Groups, disks and connectors are judged by where they are going, not by one number: a lag that shrinks is no trouble.
+Groups and disks are judged by their trend, not by one value: a shrinking lag is not a problem.
 """
 
 from __future__ import annotations
@@ -20,16 +20,14 @@ from moldau.console.watching import Seen, disk_name
 from moldau.core.base.errors import ErrorCode
 
 SHOWN = 5
-BEHIND_S = 60.0  # a group is late if its next record is older, and it does not catch up
+BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
 SILENT_MS = 5000  # a controller fetches the metadata several times in this time
 DISK_LOW = 0.1  # of the disk
 DISK_SOON_S = 86_400.0
-DISK_TREND_S = 1800.0  # a copy of some minutes is no trend
+DISK_TREND_S = 1800.0  # a window long enough that a replica copy of a few minutes is not a trend
 
 
 class Severity(IntEnum):
-    """How soon somebody should look."""
-
     NOTE = 0
     WARNING = 1
     PROBLEM = 2
@@ -37,7 +35,7 @@ class Severity(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """`text` says what is so, `step` what to do next. `page` and `query`: where more is to be seen."""
+    """`text` is the problem and `step` the next step. `page` and `query` link to the details."""
 
     severity: Severity
     text: str
@@ -47,16 +45,14 @@ class Finding:
 
 
 def findings(seen: Seen, lags: Trends, disks: Trends) -> list[Finding]:
-    """Everything that is wrong, the worst first."""
+    """All findings, the most severe first."""
     found = [
         *partition_findings(seen.state),
         *quorum_findings(seen.quorum),
         *disk_findings(seen.directories or (), disks),
         *group_findings(seen.groups.values(), lags, seen.at_ms),
         *(
-            Finding(
-                Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Look at its log.", ("brokers",)
-            )
+            Finding(Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Check its log.", ("brokers",))
             for broker, why in seen.silent.items()
         ),
     ]
@@ -64,7 +60,7 @@ def findings(seen: Seen, lags: Trends, disks: Trends) -> list[Finding]:
 
 
 def partition_findings(state: ClusterState) -> Iterator[Finding]:
-    """Brokers that are away, and partitions that suffer."""
+    """Brokers that are down, offline and under-replicated partitions, and a missing controller."""
     offline: list[tuple[str, str]] = []
     last: list[tuple[str, str]] = []
     behind: list[tuple[str, str]] = []
@@ -78,10 +74,10 @@ def partition_findings(state: ClusterState) -> Iterator[Finding]:
     who = f"broker{'' if len(missing) == 1 else 's'} {', '.join(map(str, missing))}"
     if missing:
         step = f"Start {who} again, or reassign the partitions to other brokers."
-        text = f"{who.capitalize()} {'is' if len(missing) == 1 else 'are'} away"
+        text = f"{who.capitalize()} {'is' if len(missing) == 1 else 'are'} down"
         yield Finding(Severity.PROBLEM, text, step, ("brokers",))
     if offline:
-        step = f"They come back with {who}." if missing else "Look at the log directories of their brokers."
+        step = f"They come back with {who}." if missing else "Check the log directories of their brokers."
         yield Finding(
             Severity.PROBLEM,
             f"{_count(offline, 'offline partition')}: {_some(offline)}",
@@ -90,7 +86,9 @@ def partition_findings(state: ClusterState) -> Iterator[Finding]:
         )
     if last:
         text = f"{_count(last, 'partition')} with only one in-sync replica: {_some(last)}"
-        step = "Do not stop its broker now: records would be away, or lost. " + _catching_up(who if missing else "")
+        step = "Do not stop its broker now: records would be unavailable or lost. " + _catching_up(
+            who if missing else ""
+        )
         yield Finding(Severity.PROBLEM, text, step, *_topic(last))
     if behind:
         text = f"{_count(behind, 'under-replicated partition')}: {_some(behind)}"
@@ -102,33 +100,33 @@ def partition_findings(state: ClusterState) -> Iterator[Finding]:
 
 def _catching_up(who: str) -> str:
     return (
-        f"They catch up once {who} is back." if who else "If it lasts, look at the disks and network of their brokers."
+        f"They catch up once {who} is back." if who else "If it persists, check the disks and network of their brokers."
     )
 
 
 def quorum_findings(quorum: Quorum | None) -> Iterator[Finding]:
-    """Controllers that their leader does not hear."""
+    """Controllers that have not fetched from the leader recently."""
     voters = [each for each in quorum.replicas if each.role != "observer"] if quorum else []
     silent = [each.id for each in voters if not 0 <= each.silent_ms <= SILENT_MS]
     if silent:
         left = len(voters) - len(silent) - (len(voters) // 2 + 1)
         ids = ", ".join(map(str, silent))
-        step = "One more, and no metadata can be changed." if left == 0 else "Start it again."
+        step = "If one more fails, metadata cannot be changed." if left == 0 else "Start it again."
         yield Finding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
 
 
 def disk_findings(directories: Iterable[LogDirectory], trends: Trends) -> Iterator[Finding]:
-    """Disks that failed, are full, or will be."""
+    """Disks that have failed, are full, or will be full soon."""
     for each in directories:
         where = f"{each.path} of broker {each.broker}"
-        room = "Make room there, delete topics or shorten their retention."
+        room = "Free disk space, delete topics or shorten their retention."
         if each.error:
             step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."
             text = f"Log directory {where} has failed: {ErrorCode(each.error).name}"
             yield Finding(Severity.PROBLEM, text, step, ("brokers",), {"id": str(each.broker)})
             continue
         if each.usable_bytes < 0:
-            continue  # the broker does not say
+            continue  # not reported by the broker
         change = trends.of(disk_name(each)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
         full_s = each.usable_bytes / -change if change is not None and change < -1 else math.inf
         if each.usable_bytes < FULL_BYTES:
@@ -136,7 +134,7 @@ def disk_findings(directories: Iterable[LogDirectory], trends: Trends) -> Iterat
                 Severity.PROBLEM, f"The disk of {where} is full", room, ("brokers",), {"id": str(each.broker)}
             )
         elif full_s < DISK_SOON_S and each.usable_bytes < 0.5 * each.total_bytes:
-            text = f"The disk of {where} will be full in {_hours(full_s)}, if records go on coming like this"
+            text = f"The disk of {where} will be full in {_hours(full_s)} at the current rate"
             yield Finding(Severity.PROBLEM, text, room, ("brokers",), {"id": str(each.broker)})
         elif each.usable_bytes < DISK_LOW * each.total_bytes:
             text = f"The disk of {where} has {100 * each.usable_bytes // each.total_bytes} % left"
@@ -144,7 +142,7 @@ def disk_findings(directories: Iterable[LogDirectory], trends: Trends) -> Iterat
 
 
 def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[Finding]:
-    """Groups that lose records or fall behind, and, as one note, those that nobody runs."""
+    """Groups that lose records or lag, and one note for all groups that have lag but no members."""
     unused = []
     for lag in groups:
         name = lag.group.name
@@ -156,7 +154,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
             continue
         if lag.lost:
             text = f"Group {name} lost {lag.lost} records: retention deleted them before they were read"
-            step = "Let the topic keep records for longer, or add members to the group."
+            step = "Increase the topic's retention, or add members to the group."
             yield Finding(Severity.PROBLEM, text, step, *page)
         series = trends.of(name)
         if seconds < BEHIND_S or series.direction(0) is Direction.FALLING:
@@ -177,17 +175,19 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         yield Finding(
             Severity.NOTE,
             text,
-            "Start their programs, or delete groups that nobody needs.",
+            "Start their consumers, or delete groups that are no longer needed.",
             ("groups",),
             {"state": "empty"},
         )
 
 
 def service_findings(away: Mapping[str, str]) -> Iterator[Finding]:
-    """What is beside the cluster and does not answer: page and problem."""
+    """Services that do not respond. `away` maps a page to its error."""
     for page, problem in away.items():
         text = problem[:1].upper() + problem[1:]
-        yield Finding(Severity.WARNING, text, "Start it again, or correct the address that the console has.", (page,))
+        yield Finding(
+            Severity.WARNING, text, "Start it again, or correct its address in the console's options.", (page,)
+        )
 
 
 def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Finding]:
@@ -200,7 +200,7 @@ def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Findin
             yield Finding(
                 Severity.PROBLEM,
                 text,
-                "Read the error there, then restart it.",
+                "Read the error on its page, then restart it.",
                 ("connectors", "show"),
                 {"connector": each.name},
             )
@@ -217,7 +217,7 @@ def _some(items: Sequence[tuple[str, str]]) -> str:
 
 
 def _topic(items: Sequence[tuple[str, str]]) -> tuple[tuple[str, ...], dict[str, str]]:
-    """The topic, where it is one; else the list."""
+    """A link to the topic if there is only one, otherwise to the list of topics."""
     topics = {topic for _, topic in items}
     return (("topics", *topics), {}) if len(topics) == 1 else (("topics",), {"internal": "1"})
 

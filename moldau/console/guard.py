@@ -1,6 +1,6 @@
-"""What holds for every request, before any page sees it: who may ask, how large a form is, and the answer's headers.
+"""ASGI middleware that checks the host and origin of every request, and adds security headers to the response.
 
-A page of another site can neither read nor write here, not even by a name that was pointed to this machine.
+A page of another site can neither read nor write here, even with DNS rebinding.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
-# No script, style or address but our own; nothing may frame us.
+# Only the console's own scripts, styles and URLs, and no framing.
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; connect-src 'self'; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
@@ -34,7 +34,7 @@ _NO_STORE = (b"cache-control", b"no-store")
 
 
 class Guard:
-    """`public`: HOST or HOST:PORT of the address that browsers use, where it is not this machine's own."""
+    """`public` is the HOST[:PORT] that browsers use, if it is not a loopback address."""
 
     def __init__(self, app: App, public: str = "") -> None:
         self._app = app
@@ -62,11 +62,11 @@ class Guard:
         await self._app(scope, receive, send_guarded)
 
     def refusal(self, method: str, headers: dict[str, str]) -> str:
-        """Why a request is not answered; empty if it is."""
+        """The reason for rejecting a request; empty if it is allowed."""
         host = headers.get("host", "")
         name = _name(host)
         if name not in self._hosts:
-            return f"This console is not called {name[:100]!r}. Start it with --url and the address that browsers use."
+            return f"The host name {name[:100]!r} is not allowed. Start the console with --url and its public address."
         origin = headers.get("origin")
         if origin is not None and urlsplit(origin).netloc.lower() not in {host.lower(), self._public} - {""}:
             return "A page of another site may not use this console."

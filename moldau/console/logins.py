@@ -1,7 +1,7 @@
-"""Who uses the console: sessions of browsers, and in each the logins at clusters. All of it in memory only.
+"""Browser sessions and their logins to clusters, kept in memory only.
 
-Nothing that was read for one user reaches another: connections, caches and stores belong to one login. Where a
-cluster wants no login everybody is the same to it, and all sessions share one.
+Data read for one user never reaches another: connections, caches and stores belong to one login. For a cluster without
+authentication, all sessions share one anonymous login.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from moldau.console.targets import Target
 
 T = TypeVar("T")
 
-IDLE_LINK_S = 60.0  # a connection that nobody used for so long is not used again
+IDLE_LINK_S = 60.0  # connections that were idle for longer are not reused
 LINKS_KEPT = 4
 SESSIONS_MAX = 1000
 STREAMS_MAX = 4
 
 
 class Login:
-    """One user at one cluster. `store` is for what pages want to remember as long as the login lasts."""
+    """One user's login to one cluster. Pages keep their per-login state in `store`."""
 
     def __init__(self, target: Target, connection: Connection, user: str, executor: Executor) -> None:
         self.target = target
@@ -38,17 +38,17 @@ class Login:
         self.user = user
         self.store: dict[str, Any] = {}
         self.ended = threading.Event()
-        self.at_end: list[Callable[[], None]] = []  # closes what is in `store`
+        self.at_end: list[Callable[[], None]] = []  # callbacks that close the objects in `store`
         self._cache = Cache(executor)
         self._idle: list[tuple[float, Brokers]] = []
         self._streams = threading.BoundedSemaphore(STREAMS_MAX)
 
     def snapshot(self, key: str, load: Callable[[Connection], T]) -> Timed[T]:
-        """What `load` makes, from the cache: `load` may block, and runs in the background once there is a value."""
+        """The cached result of `load`. It may block, and runs in the background once a value is cached."""
         return self._cache.get(key, lambda: load(self.connection))
 
     def survey(self, key: str, load: Callable[[Brokers], T]) -> Timed[T]:
-        """As `snapshot`, over connections that stay open."""
+        """Like `snapshot`, but `load` gets pooled broker connections."""
 
         def with_links() -> T:
             with self.brokers() as brokers:
@@ -57,16 +57,16 @@ class Login:
         return self._cache.get(key, with_links)
 
     def known(self, key: str) -> Any:
-        """What is in the cache; None if nothing is. Never waits."""
+        """The cached value, or None. Never blocks."""
         return self._cache.known(key)
 
     def forget(self) -> None:
-        """After a change: what is shown next is asked anew."""
+        """Drop the cache after a change."""
         self._cache.forget()
 
     @contextmanager
     def brokers(self) -> Iterator[Brokers]:
-        """Links of this login to the cluster's brokers, for this thread alone."""
+        """Borrow pooled broker connections, for the calling thread only."""
         brokers = self._idle_brokers() or Brokers(self.connection)
         try:
             yield brokers
@@ -92,7 +92,7 @@ class Login:
 
     @contextmanager
     def stream(self) -> Iterator[bool]:
-        """Room for one more stream of records; False where there is none."""
+        """Take a slot for one record stream. Yields False if all slots are in use."""
         room = self._streams.acquire(blocking=False)
         try:
             yield room
@@ -101,7 +101,7 @@ class Login:
                 self._streams.release()
 
     def close(self) -> None:
-        """End its streams and connections."""
+        """Close the login's streams and connections."""
         self.ended.set()
         while self.at_end:
             self.at_end.pop()()
@@ -120,12 +120,12 @@ class Session:
         self.used_at = now
 
     def has_csrf(self, token: str) -> bool:
-        """Whether a form came from a page of this session."""
+        """Whether the token is this session's CSRF token."""
         return hmac.compare_digest(token.encode(), self.csrf.encode())
 
 
 class Sessions:
-    """All sessions; those that nobody used for `idle_s` end."""
+    """All sessions. A session expires after `idle_s` without use."""
 
     def __init__(self, executor: Executor, idle_s: float, now: Clock = time.monotonic) -> None:
         self._executor = executor
@@ -136,7 +136,7 @@ class Sessions:
         self._lock = threading.Lock()
 
     def find(self, session_id: str, *, used: bool = True) -> Session | None:
-        """The session of a cookie, if it has not ended. `used`: somebody did something, so it goes on."""
+        """The session of a cookie, unless it has expired. `used` resets its idle time."""
         self.end_idle()
         session = self._sessions.get(session_id)
         if session is not None and used:
@@ -144,7 +144,7 @@ class Sessions:
         return session
 
     def begin(self) -> Session:
-        """A new one; the longest unused ends where there are too many."""
+        """Create a session. At the limit, evict the least recently used one, preferring those without a login."""
         session = Session(self._now())
         with self._lock:
             if len(self._sessions) >= SESSIONS_MAX:
@@ -153,7 +153,7 @@ class Sessions:
         return session
 
     def log_in(self, session: Session, target: Target, connection: Connection, user: str) -> Login:
-        """Keep a login that the broker has accepted. The session gets new secrets."""
+        """Store a login that the broker has accepted, and rotate the session id and CSRF token."""
         self.log_out(session, target)
         login = session.logins[target.name] = Login(target, connection, user, self._executor)
         with self._lock:
@@ -163,13 +163,13 @@ class Sessions:
         return login
 
     def log_out(self, session: Session, target: Target) -> None:
-        """Forget the credentials, and end what ran with them."""
+        """Discard the credentials, and close everything that used them."""
         login = session.logins.pop(target.name, None)
         if login is not None:
             login.close()
 
     def nobody(self, target: Target) -> Login:
-        """The login at a cluster that wants none."""
+        """The shared anonymous login for a cluster without authentication."""
         with self._lock:
             if target.name not in self._shared:
                 self._shared[target.name] = Login(target, target.connection, "", self._executor)
@@ -181,14 +181,13 @@ class Sessions:
             return [*self._shared.values(), *(each for one in self._sessions.values() for each in one.logins.values())]
 
     def end_idle(self) -> None:
-        """End the sessions that were not used for too long."""
+        """Close the sessions that have expired."""
         earliest = self._now() - self._idle_s
         with self._lock:
             for session in [each for each in self._sessions.values() if each.used_at < earliest]:
                 self._end(session)
 
     def close(self) -> None:
-        """End everything."""
         with self._lock:
             for session in list(self._sessions.values()):
                 self._end(session)

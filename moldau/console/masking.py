@@ -1,14 +1,14 @@
-"""Which parts of records nobody sees in the console: rules from a file, applied before anything else looks at a record.
+"""Masking rules, which hide parts of records in the console. They apply before any search, filter or export.
 
     [[mask]]
-    topics = ["customers", "payments.*"]        # as a shell matches names
+    topics = ["customers", "payments.*"]        # glob patterns
     value = ["email", "address.street", "cards.*.number", "**.iban"]
-    key = true                                  # or fields, as of the value
+    key = true                                  # or a list of fields
     headers = ["token"]
-    text = "hidden"                             # what stands there instead
+    text = "hidden"                             # the replacement
 
-A field is a path of names. `*` is any name or item, `**` any depth; items of lists need no name of their own. `true`
-stands for the whole. Whoever may READ a topic still sees everything with any other client.
+A field is a dotted path. `*` matches any name or item, and `**` any depth; list items need no path element. `true`
+hides the whole key or value. Masking is not access control: any other client with READ on the topic sees everything.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Field = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What is hidden of a key or a value: all of it, or some fields."""
+    """What to hide in a key or value: all of it, or some fields."""
 
     whole: bool = False
     fields: tuple[Field, ...] = ()
@@ -43,7 +43,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Mask:
-    """What is hidden of one topic's records."""
+    """What to hide in one topic's records."""
 
     key: Sequence[Part] = ()
     value: Sequence[Part] = ()
@@ -73,7 +73,7 @@ class Masking:
         return any(self.of(topic) for topic in topics) if topics else bool(self._rules)
 
     def of(self, topic: str) -> Mask:
-        """The rules that hold for a topic, together."""
+        """The combined rules for a topic."""
         found = [rule for rule in self._rules if any(fnmatchcase(topic, each) for each in rule.topics)]
         return Mask(
             [rule.key for rule in found if rule.key],
@@ -83,7 +83,7 @@ class Masking:
 
 
 def read(path: str) -> Masking:
-    """The rules of a file. Raises ConfigError: a rule that is not understood must not let anything through."""
+    """Load a rules file. Raises ConfigError: ignoring an invalid rule would expose data."""
     try:
         content = tomllib.loads(decode_text(Path(path).read_bytes(), path))
     except OSError as error:
@@ -92,18 +92,18 @@ def read(path: str) -> Masking:
         raise ConfigError(f"{path}: {error}") from None
     rules = content.pop("mask", None)
     if content or not isinstance(rules, list) or not rules:
-        raise ConfigError(f"{path}: expected are [[mask]] tables, and nothing else")
+        raise ConfigError(f"{path}: expected only [[mask]] tables")
     return Masking([_rule(f"{path}: mask {number}", each) for number, each in enumerate(rules, 1)])
 
 
 def _rule(where: str, table: Any) -> _Rule:
     if not isinstance(table, dict) or table.keys() - _KEYS:
-        raise ConfigError(f"{where}: it holds {', '.join(sorted(_KEYS))}, nothing else")
+        raise ConfigError(f"{where}: the allowed keys are {', '.join(sorted(_KEYS))}")
     topics, headers, text = table.get("topics"), table.get("headers", []), table.get("text", HIDDEN)
     if not _names(topics) or not topics:
-        raise ConfigError(f"{where}: topics is a list of names, such as ['customers', 'payments.*']")
+        raise ConfigError(f"{where}: topics must be a list of names, such as ['customers', 'payments.*']")
     if not _names(headers) or not isinstance(text, str):
-        raise ConfigError(f"{where}: headers is a list of names, text is a text")
+        raise ConfigError(f"{where}: headers must be a list of names, and text a string")
     key, value = (_part(f"{where}: {name}", table.get(name, False), text) for name in ("key", "value"))
     if not key and not value and not headers:
         raise ConfigError(f"{where}: it hides nothing; give value, key or headers")
@@ -114,7 +114,7 @@ def _part(where: str, given: Any, text: str) -> Part:
     if isinstance(given, bool):
         return Part(whole=given, text=text)
     if not _names(given):
-        raise ConfigError(f"{where} is true, or a list of fields such as ['email', 'address.street']")
+        raise ConfigError(f"{where} must be true, or a list of fields such as ['email', 'address.street']")
     return Part(fields=tuple(tuple(each.split(".")) for each in given), text=text)
 
 
@@ -123,7 +123,7 @@ def _names(given: Any) -> bool:
 
 
 def without(value: Any, fields: Sequence[Field], text: str) -> Any:
-    """A copy of `value` in which `text` stands in the place of each field."""
+    """A copy of `value` in which each field is replaced by `text`."""
     for field in fields:
         value = _without(value, field, text)
     return value

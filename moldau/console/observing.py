@@ -1,10 +1,12 @@
-"""The one thread that lets pages look at clusters now and then, for every login that is in use (`Page.observe`)."""
+"""The background thread that polls clusters for every active login, by calling each page's `observe`."""
 
 from __future__ import annotations
 
 import logging
 import threading
+from collections.abc import Sequence
 
+from moldau.console.page import Page
 from moldau.console.site import Site
 
 EVERY_S = 10.0
@@ -13,10 +15,11 @@ log = logging.getLogger("moldau.console")
 
 
 class Observing:
-    """Runs from `start` to `stop`, and ends idle sessions on its way."""
+    """Runs from `start` to `stop`. Each round also closes expired sessions."""
 
-    def __init__(self, site: Site, every_s: float = EVERY_S) -> None:
+    def __init__(self, site: Site, pages: Sequence[Page], every_s: float = EVERY_S) -> None:
         self._site = site
+        self._pages = pages
         self._every_s = every_s
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="observing", daemon=True)
@@ -25,7 +28,7 @@ class Observing:
         self._thread.start()
 
     def stop(self) -> None:
-        """Do not begin another round."""
+        """Stop before the next poll."""
         self._stopped.set()
 
     def _run(self) -> None:
@@ -34,12 +37,11 @@ class Observing:
             self.look()
 
     def look(self) -> None:
-        """One round."""
         for login in self._site.sessions.logins():
-            for page in self._site.pages:
+            for page in self._pages:
                 if page.observe is None or self._stopped.is_set() or login.ended.is_set():
                     continue
                 try:
                     page.observe(login)
-                except Exception as error:  # noqa: BLE001 - a cluster that is away must not end the thread
+                except Exception as error:  # noqa: BLE001 - an unreachable cluster must not stop the thread
                     log.debug("%s cannot observe %s: %s", page.path, login.target.name, error)

@@ -1,32 +1,29 @@
-"""What a page is made of: its routes, its place in the navigation, and the context that each of its functions gets.
+"""The interface of a page: its routes, its navigation entry, and the context that its handlers receive.
 
-A page is a module of `moldau.console.pages` with a `PAGE`. Its functions are plain and may block; each takes a Context
-and returns a Response, mostly `context.page(...)` or, after a write, `context.done(...)`. What they raise
-becomes a message in one place (`app.py`).
+A page is a module of `moldau.console.pages` with a `PAGE`. Handlers are synchronous and may block. Each takes the
+request's context and returns a Response, usually `context.page(...)` or, after a write, `context.done(...)`. The
+application turns their exceptions into error pages.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import quote, urlencode
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from moldau.console.failures import PageError as PageError
 from moldau.console.logins import Login, Session
+from moldau.console.site import Site
 from moldau.console.watching import may_here
 from moldau.security.acl import Operation
-
-if TYPE_CHECKING:
-    from moldau.console.site import Site
 
 Handler = Callable[["Context"], Response]
 
 
 class Route(NamedTuple):
-    """`path` begins below the cluster's address: `/topics/{topic}` is `/c/CLUSTER/topics/{topic}`."""
+    """`path` is relative to the cluster: `/topics/{topic}` is served at `/c/CLUSTER/topics/{topic}`."""
 
     method: str
     path: str
@@ -34,21 +31,20 @@ class Route(NamedTuple):
 
 
 def get(path: str, handler: Handler) -> Route:
-    """A view."""
     return Route("GET", path, handler)
 
 
 def post(path: str, handler: Handler) -> Route:
-    """A write: its form came from a page of this session, or the function is not called."""
+    """A route that changes something. The handler is called only if the CSRF token is valid."""
     return Route("POST", path, handler)
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """`title` stands in the navigation, and leads to `path`; without a title it is reached from other pages only.
+    """`title` is the navigation entry that links to `path`; a page without a title has none.
 
-    `observe` is called every few seconds for each login that is in use, in a thread of the console. `needs`: who may
-    not do this at the cluster does not see the page in the navigation.
+    `observe` is called in the background every few seconds for each active login. `needs` is the cluster operation that
+    a user must be allowed in order to see the entry.
     """
 
     path: str
@@ -60,37 +56,36 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """One request. `params` are the parts of the path, `query` what stands behind the question mark."""
+    """One request. `params` are the path parameters."""
 
     site: Site
+    pages: Sequence[Page]
     session: Session
     login: Login
     params: Mapping[str, str]
     query: Mapping[str, str]
     form: Mapping[str, str]
-    lists: Mapping[str, Sequence[str]]  # fields of the form or query that came several times
-    address: str  # of this view, as a browser asks for it
-    section: str  # the path of the page that is shown
-    is_part: bool = False  # only a part of the page is taken from the answer
+    lists: Mapping[str, Sequence[str]]  # all values of each form and query field
+    address: str  # the URL that the browser requested
+    section: str  # the path of the current page
+    is_part: bool = False  # an htmx request, which uses only a fragment of the response
 
     @property
     def registry(self) -> str:
-        """The address of this cluster's schema registry; empty where none is known."""
+        """The URL of this cluster's schema registry; empty if there is none."""
         return self.site.options.registry or self.login.target.registry
 
     @property
     def navigation(self) -> list[Page]:
-        """The pages to choose from."""
-        return [
-            page for page in self.site.pages if page.title and (page.needs is None or may_here(self.login, page.needs))
-        ]
+        """The pages in this user's navigation."""
+        return [page for page in self.pages if page.title and (page.needs is None or may_here(self.login, page.needs))]
 
     def url(self, *parts: str, **query: Any) -> str:
-        """The address of a view at this cluster: `url("topics", name, tab="settings")`."""
+        """The URL of a view of this cluster: `url("topics", name, tab="settings")`."""
         return self.site.url("c", self.login.target.name, *parts, **query)
 
     def with_query(self, **changed: Any) -> str:
-        """This view's address with other values behind the question mark; None takes one out."""
+        """This view's URL with changed query parameters; None removes one."""
         path = self.address.partition("?")[0]
         given = {name: value for name, value in {**self.query, **changed}.items() if value not in (None, "")}
         return f"{path}?{urlencode(given)}" if given else path
@@ -98,20 +93,13 @@ class Context:
     def page(self, template: str, *, status: int = 200, age_s: float | None = None, **values: Any) -> Response:
         """A rendered template; `age_s` is shown as the age of its data."""
         notices: list[tuple[str, str]] = []
-        if not self.is_part:  # else a table that refreshes itself would swallow them
+        if not self.is_part:  # otherwise an auto-refreshing table would consume them
             notices, self.session.notices = self.session.notices, []
         text = self.site.render(template, context=self, age_s=age_s, notices=notices, **values)
         return HTMLResponse(text, status)
 
     def done(self, message: str, to: str) -> Response:
-        """After a write: go to an address, and say there what was done."""
+        """After a write: drop the cache, and redirect to `to`, which shows the message."""
         self.login.forget()
         self.session.notices.append(("done", message))
         return RedirectResponse(to, 303)
-
-
-def address(root: str, parts: Sequence[str], query: Mapping[str, Any]) -> str:
-    """A path of the console, quoted. Query values that are None or empty are left out."""
-    path = "/".join(quote(part, safe="") for part in parts)
-    given = [(name.rstrip("_"), value) for name, value in query.items() if value not in (None, "", False)]
-    return f"{root}/{path}" + (f"?{urlencode(given, doseq=True)}" if given else "")

@@ -1,4 +1,4 @@
-"""One record into a topic, by confluent-kafka as the user who is logged in, and how forms write keys and values."""
+"""Produces one record as the logged-in user, and converts keys, values and headers to and from form fields."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 
 TEXT, BASE64, NONE, SCHEMA = "text", "base64", "none", "schema"
-BYTES_MAX = 100_000_000  # the topic's own limit is much lower, and the broker's to say
+BYTES_MAX = 100_000_000  # the broker enforces the topic's much lower limit
 _BASE64_HEADER = "base64:"
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -28,7 +28,7 @@ class Field(NamedTuple):
 
 
 class Sent(NamedTuple):
-    """Where a record went."""
+    """The partition and offset of a produced record."""
 
     partition: int
     offset: int
@@ -43,7 +43,7 @@ def send(
     told: list[tuple[Any, Any]] = []
     timeout_ms = str(int(connection.timeout_s * 1000))
     settings = {"acks": "all", "message.max.bytes": str(BYTES_MAX), "message.timeout.ms": timeout_ms}
-    settings["partitioner"] = "murmur2_random"  # as Java's producer and all of ours; librdkafka's default is CRC32
+    settings["partitioner"] = "murmur2_random"  # like Java's producer and Moldau's; librdkafka's default is CRC32
     producer = connection.producer(settings)
     producer.produce(
         topic,
@@ -64,20 +64,20 @@ def send(
 
 
 def as_field(data: bytes | None) -> Field:
-    """What gives the same bytes again."""
+    """A form field that reproduces exactly these bytes."""
     if data is None:
         return Field(NONE, "")
     try:
         text = data.decode()
     except UnicodeDecodeError:
         return Field(BASE64, b64encode(data).decode())
-    # Browsers change what ends lines, and drop other control characters.
+    # Browsers normalize line ends and drop other control characters.
     kept = not any(ord(each) < 0x20 and each not in "\n\t" for each in text)
     return Field(TEXT, text) if kept else Field(BASE64, b64encode(data).decode())
 
 
 def from_field(name: str, form: str, text: str) -> bytes | None:
-    """What a form means. Raises PageError."""
+    """The bytes of a form field. Raises PageError."""
     if form == NONE:
         return None
     if form == BASE64:
@@ -89,9 +89,9 @@ def from_field(name: str, form: str, text: str) -> bytes | None:
 
 
 def headers_text(headers: Headers) -> str:
-    """One line for each: `name: value`, `name: base64:...` for bytes, `name` alone for none.
+    """One line per header: `name: value`, `name: base64:...` for bytes, or only `name` for a null value.
 
-    A name that such a line would change, as one with a colon, is a JSON text.
+    A name that would be ambiguous, such as one with a colon, is written as a JSON string.
     """
     return "\n".join(
         _header_name(name) if value is None else f"{_header_name(name)}: {_header_value(value)}"
@@ -114,7 +114,7 @@ def _header_value(value: bytes) -> str:
 
 
 def headers_from(text: str) -> Headers:
-    """The headers of `headers_text`. Raises PageError."""
+    """Parse the format of `headers_text`. Raises PageError."""
     found: list[tuple[str, bytes | None]] = []
     for line in filter(None, map(str.strip, text.splitlines())):
         name, colon, value = _parts(line)

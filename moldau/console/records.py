@@ -1,4 +1,4 @@
-"""A record as pages, searches and exports have it: decoded, and without what is masked. Nothing else sees the bytes."""
+"""Decodes and masks records. Pages, searches and exports see only the result, never the unmasked bytes."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from moldau.registry.formats import OPAQUE_BYTES, UNKNOWN_FIELDS, exact_json
 
 Headers = Iterable[tuple[str, bytes | None]]
 
-# What a schema registry makes of data: value, kind, schema id, problem; None where it has no part in them.
+# Decodes by a registry schema to (value, kind, schema id, problem); None if the data has no schema.
 Decode = Callable[[bytes, Headers, bool], tuple[Any, str, str, str] | None]
 
 NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
-CONTROLS_SHARE = 10  # with more than one control character in so many it is no text
+CONTROLS_SHARE = 10  # data with more than one control character per this many bytes is binary
 UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
 _OPAQUE = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
 
@@ -26,7 +26,7 @@ _OPAQUE = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may c
 class Content(NamedTuple):
     """A key, value or header. `kind`: null, text, json, bytes, masked, or a schema's (avro, protobuf, json schema).
 
-    `value` is what filters see: a text, or what JSON can hold. `raw` is None where something is masked.
+    `value` is what filters see: a string or a JSON value. `raw` is None if anything is masked.
     """
 
     kind: str
@@ -41,7 +41,7 @@ class Content(NamedTuple):
         return isinstance(self.value, dict | list)
 
     def texts(self) -> Iterable[str]:
-        """What a search looks at: the text as it is shown, and what JSON escapes or hexadecimal would hide."""
+        """The strings that a search matches: the displayed text, and what JSON escapes or hex digits would hide."""
         yield self.text
         if self.kind == "bytes" and self.raw is not None:
             yield self.raw.decode(errors="replace")
@@ -58,7 +58,7 @@ class Content(NamedTuple):
 
 
 class Shown(NamedTuple):
-    """One record. `masked`: it cannot be sent again from here."""
+    """A decoded and masked record. A `masked` one cannot be resent."""
 
     topic: str
     partition: int
@@ -71,7 +71,7 @@ class Shown(NamedTuple):
     masked: bool
 
     def texts(self) -> Iterable[str]:
-        """What a search looks at."""
+        """The strings that a search matches."""
         yield from self.key.texts()
         yield from self.value.texts()
         for name, content in self.headers:
@@ -83,7 +83,7 @@ NULL = Content("null", None, "", None)
 
 
 class Reader:
-    """Makes records of one topic fit to be shown."""
+    """Decodes and masks the records of one topic."""
 
     def __init__(self, topic: str, mask: Mask, decode: Decode | None = None) -> None:
         self._topic = topic
@@ -91,7 +91,6 @@ class Reader:
         self._decode = decode
 
     def shown(self, partition: int, record: Record) -> Shown:
-        """The record without what is masked."""
         mask = self._mask
         pairs = [(name, None if value is None else bytes(value)) for name, value in record.headers]
         key = self._content(record.key, pairs, mask.key, is_key=True)
@@ -139,7 +138,7 @@ class Reader:
 
 
 def plain(data: bytes) -> Content:
-    """What data is without any schema: JSON, text, or bytes in hexadecimal."""
+    """Interpret data without a schema: as JSON, text, or hexadecimal bytes."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
@@ -158,7 +157,7 @@ def plain(data: bytes) -> Content:
 
 
 def written(value: Any) -> str:
-    """A value as JSON; a text as it is."""
+    """A value as JSON; a string unchanged."""
     if isinstance(value, str):
         return value
     try:
@@ -168,7 +167,7 @@ def written(value: Any) -> str:
 
 
 def pretty(content: Content) -> str:
-    """JSON over several lines, all else as it is."""
+    """The content's text, indented if it is JSON."""
     if not content.structured:
         return content.text
     try:
@@ -178,9 +177,9 @@ def pretty(content: Content) -> str:
 
 
 def as_object(record: Shown, *, raw: bool = False) -> Mapping[str, Any]:
-    """As `moldau consume --output ndjson` writes records, so that `moldau produce` takes them; never what is masked.
+    """The record in the format of `moldau consume --output ndjson`, without masked data.
 
-    `raw`: keys and values keep their bytes even where a schema decodes them.
+    With `raw`, keys and values keep their bytes even if a schema decodes them.
     """
     shown: dict[str, Any] = {
         "topic": record.topic,
@@ -199,7 +198,7 @@ def as_object(record: Shown, *, raw: bool = False) -> Mapping[str, Any]:
 
 
 def _put(target: dict[str, Any], name: str, content: Content, *, raw: bool = False) -> None:
-    """Decoded by a schema or masked: the value as people read it; else the very bytes."""
+    """Add the decoded form of masked or schema-decoded content, otherwise the exact bytes."""
     if content.kind == "null":
         target[name] = None
     elif content.raw is None or (content.schema and not content.problem and not raw):

@@ -1,8 +1,6 @@
-"""Where a group shall go on: from a form to a plan, and from the plan that people saw to positions.
+"""Resets a group's offsets in two steps: compute a plan from the form, then commit the plan that was shown.
 
-A plan is made of what partitions hold now, and changes nothing. What is written later is the plan as it was shown, not
-a new one: "latest" would be somewhere else by then. Never here: how a plan follows from a target
-(`moldau.client.reset`).
+Planning changes nothing. The plan is not recomputed for the commit, because "latest" may have moved by then.
 """
 
 from __future__ import annotations
@@ -16,11 +14,11 @@ from moldau.client.group_state import commit, one_group
 from moldau.client.offsets_by_time import EARLIEST, LATEST, offsets_by_time
 from moldau.client.reset import Bounds, Step, Target, To, parse_target, parse_topics, plan, read_plan
 from moldau.client.wire import Brokers
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 
 Key = tuple[str, int]
 
-EACH = "each"  # an offset for each partition, as lines
+EACH = "each"  # one line with an offset per partition
 KINDS = {
     "earliest": "Earliest",
     "latest": "Latest",
@@ -33,7 +31,7 @@ KINDS = {
 
 
 def target_of(kind: str, value: str, now_ms: int) -> Target:
-    """What the form says. Raises PageError."""
+    """Parse the form's reset strategy. Raises PageError."""
     text = value.strip()
     if kind == "time":
         text = f"@{_utc(text)}"
@@ -44,7 +42,7 @@ def target_of(kind: str, value: str, now_ms: int) -> Target:
     elif kind in ("earliest", "latest"):
         text = kind
     elif kind != "offset":
-        raise PageError(f"{kind[:40]!r} is no way to reset a group.")
+        raise PageError(f"{kind[:40]!r} is not a reset strategy.")
     try:
         target = parse_target(text, now_ms)
     except ValueError:
@@ -66,7 +64,7 @@ _EXAMPLES = {
     "time": "a time looks like 2026-11-24T08:00.",
     "ago": "a duration looks like 90 min, 2 h, 3 d or PT1H30M.",
     "shift": "a number of records looks like 100 or -100.",
-    "offset": "an offset is a number from 0 on.",
+    "offset": "an offset is a non-negative number.",
 }
 _UNITS = {"s": "PT{}S", "sec": "PT{}S", "min": "PT{}M", "m": "PT{}M", "h": "PT{}H", "d": "P{}D", "w": "P{}W"}
 
@@ -83,16 +81,16 @@ def _utc(text: str) -> str:
 
 
 def _duration(text: str) -> str:
-    """`90 min` as ISO-8601 writes it."""
+    """Convert a duration such as `90 min` to ISO-8601."""
     digits = text[: len(text) - len(text.lstrip("0123456789"))]
     unit = text[len(digits) :].strip().lower()
     return f"-{_UNITS[unit].format(digits)}" if digits and unit in _UNITS else text.upper()
 
 
 def planned(brokers: Brokers, group: str, kind: str, value: str, topics: Sequence[str], now_ms: int) -> list[Step]:
-    """One step for each partition, kept within what it holds. `topics`: TOPIC or TOPIC:0,1; none are all.
+    """The new offset of each partition, clamped to its range. Raises PageError for invalid input.
 
-    Raises PageError for what cannot be.
+    `topics` holds TOPIC or TOPIC:0,1. If it is empty, all partitions with a committed offset are reset.
     """
     state = cluster_state(brokers)
     partitions = {topic.name: [part.id for part in topic.partitions] for topic in state.topics}
@@ -112,7 +110,7 @@ def planned(brokers: Brokers, group: str, kind: str, value: str, topics: Sequenc
         raise PageError(f"{error}.") from None
     unknown = [key for key in keys if key[1] not in partitions.get(key[0], ())]
     if unknown:
-        raise PageError(f"Partition {unknown[0][0]}-{unknown[0][1]} is not there, or you may not see it.", 404)
+        raise PageError(f"Partition {unknown[0][0]}-{unknown[0][1]} does not exist, or you may not see it.", 404)
     if not keys:
         raise PageError(f"Group {group} has committed no offsets: name its topics.")
     leaderless = [key for key in keys if key not in state.leaders]
@@ -142,24 +140,24 @@ def _bounds(brokers: Brokers, leaders: Mapping[Key, int], keys: Sequence[Key]) -
     ends = offsets_by_time(brokers, leaders, dict.fromkeys(keys, LATEST))
     silent = [key for key in keys if key not in starts or key not in ends]
     if silent:
-        raise PageError(f"The leader of {silent[0][0]}-{silent[0][1]} does not tell its offsets: try again.", 503)
+        raise PageError(f"The leader of {silent[0][0]}-{silent[0][1]} did not report its offsets: try again.", 503)
     return {key: Bounds(starts[key].offset, ends[key].offset) for key in keys}
 
 
 def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequence[int]]) -> list[Key]:
     missing = [name for name in wanted if name not in partitions]
     if missing:
-        raise PageError(f"Topic {missing[0]} is not there, or you may not see it.", 404)
+        raise PageError(f"Topic {missing[0]} does not exist, or you may not see it.", 404)
     return [(name, number) for name in sorted(wanted) for number in sorted(wanted[name] or partitions[name])]
 
 
 def plan_text(steps: Sequence[Step]) -> str:
-    """A plan as a form carries it."""
+    """A plan as the text of a form field."""
     return "\n".join(f"{step.topic},{step.partition},{step.new}" for step in steps)
 
 
 def apply(brokers: Brokers, group: str, text: str) -> int:
-    """Write a plan that was shown; how many positions. Raises PageError, KafkaError."""
+    """Commit a plan and return the number of offsets. Raises PageError, KafkaError."""
     try:
         steps = read_plan(text.splitlines(), {})
     except ValueError as error:

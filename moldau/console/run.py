@@ -1,4 +1,4 @@
-"""The console as a process: address, clusters, the line that says where it is, and an orderly end."""
+"""Runs the console with uvicorn: the listening socket, the startup messages and graceful shutdown."""
 
 from __future__ import annotations
 
@@ -10,34 +10,34 @@ from collections.abc import Callable, Sequence
 import uvicorn
 
 from moldau.console.app import build
-from moldau.console.pages import PAGES
+from moldau.console.navigation import PAGES
 from moldau.console.site import Options, Site
 from moldau.console.targets import TOKEN, Target
 from moldau.core.base.errors import ConfigError, MoldauError
 
-KEPT_S = 75  # longer than proxies keep connections, which would else use one that is just being closed
-SWITCH_S = 0.001  # threads that read clusters in the background let a page's thread go first
+KEPT_S = 75  # longer than the keep-alive of proxies, which could otherwise reuse a closing connection
+SWITCH_S = 0.001  # a short GIL switch interval, so that background polling does not delay requests
 BACKLOG = 2048
-END_S = 3  # how long answers that are under way may take at the end
+END_S = 3  # the time for responses in progress at shutdown
 
 Say = Callable[[str], None]
 
 
 def run(targets: Sequence[Target], host: str, port: int, options: Options, say: Say) -> None:
-    """Serve until SIGTERM or Ctrl-C. Raises ConfigError for an address that cannot be."""
+    """Serve until SIGTERM or Ctrl-C. Raises ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := greeting(target, options))]
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listening = socket.socket(family)
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listening.bind((host, port))
-        listening.listen(BACKLOG)  # whoever reads that it is ready may connect at once
+        listening.listen(BACKLOG)  # before the ready line, so that its readers can connect at once
     except OSError as error:
         listening.close()
         raise ConfigError(f"the console cannot listen on {host}:{port}: {error.strerror or error}") from None
-    site = Site(targets, PAGES, options)
+    site = Site(targets, options)
     config = uvicorn.Config(
-        build(site),
+        build(site, PAGES),
         log_level=logging.WARNING,
         access_log=False,
         server_header=False,
@@ -52,24 +52,24 @@ def run(targets: Sequence[Target], host: str, port: int, options: Options, say: 
     shown = f"[{host}]" if ":" in host else host
     scheme = "https" if options.secure else "http"
     address = f"{scheme}://{options.public}" if options.public else f"http://{shown}:{listening.getsockname()[1]}"
-    say(f"the console is ready: {address}{options.root}/ (Ctrl-C ends it)")
+    say(f"the console is ready: {address}{options.root}/ (Ctrl-C stops it)")
     uvicorn.Server(config).run([listening])
 
 
 def greeting(target: Target, options: Options) -> str:
-    """What whoever starts the console should know of a cluster; empty if nothing.
+    """The startup message about a cluster's authentication; empty if there is nothing to report.
 
-    Raises ConfigError where a cluster without logins would be open to other machines.
+    Raises ConfigError if a cluster without authentication would be exposed to other machines.
     """
     try:
         mechanisms = target.mechanisms()
     except MoldauError as error:
-        return f"{target.name}: {error}; the console goes on and asks again"
+        return f"{target.name}: {error}; the console will try again"
     if not mechanisms:
         if options.login_always:
             raise ConfigError(
-                f"{target.name} takes no SASL login, so everybody who reaches the console could change it: "
-                "listen on 127.0.0.1, or name a listener of the cluster that wants SASL"
+                f"{target.name} has no SASL login, so anyone who reaches the console could change it: "
+                "listen on 127.0.0.1, or connect to a listener that requires SASL"
             )
         return ""
     if TOKEN not in mechanisms:

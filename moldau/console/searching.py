@@ -1,8 +1,7 @@
-"""Reading a topic for a page: from where, until when, and which records. Blocking generators of events; for a thread.
+"""Searches and live tails of a topic, as blocking generators of events that run in a thread.
 
-A search ends: with as many records as were asked for, at the topic's end, or when its time or records are used up. A
-live tail goes on until it is closed, shows a bounded number of records a second and counts the others without reading
-them. Never here: how records and events are written (`pages/messages.py`).
+A search ends at the requested number of records, at the end of the topic, or at its time or record limit. A live tail
+runs until it is closed. It shows a limited number of records per second, and counts the rest without decoding them.
 """
 
 from __future__ import annotations
@@ -25,8 +24,8 @@ NEWEST, OLDEST, OFFSET, TIME, LIVE = "newest", "oldest", "offset", "time", "live
 MORE = "there may be more"
 
 ROWS_PER_S = 50
-ROWS_PER_TURN = 12  # while there are more than can be shown: a steady flow is easier to read than bursts
-TAIL_READ_MAX = 2000  # records of a tail that are looked at in one turn
+ROWS_PER_TURN = 12  # when records are being skipped: a steady flow is easier to read than bursts
+TAIL_READ_MAX = 2000  # the most records that a tail examines in one turn
 TAIL_TURN_S = 0.25
 TAIL_BYTES = 256 << 10
 WINDOW_MAX = 20_000
@@ -37,9 +36,9 @@ WAIT_S = 0.25
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What to look for. `partitions`: empty for all. `at`: the offset or time (ms) to begin with, by `start`.
+    """A search request. Empty `partitions` means all. `at` is the start offset or time (ms), depending on `start`.
 
-    `after`: where an earlier search ended (`End.after`), to go on from there.
+    `after` holds the offsets at which an earlier search ended, to continue from there.
     """
 
     topic: str
@@ -47,7 +46,7 @@ class Wanted:
     at: int = 0
     partitions: Sequence[int] = ()
     limit: int = 50
-    text: str = ""  # in keys, values and headers, whatever the case
+    text: str = ""  # matched in keys, values and headers, ignoring case
     passes: Callable[[Names], bool] | None = None
     after: Mapping[int, int] | None = None
     records_max: int = 1_000_000
@@ -59,27 +58,27 @@ class Wanted:
 
 
 class Progress(NamedTuple):
-    """How far it is. `skipped`: records of a tail that nobody looked at. `problem`: why nothing comes just now."""
+    """`skipped` counts the records that a tail did not examine. `problem` says why none arrive at the moment."""
 
     scanned: int
     matched: int
     skipped: int
     seconds: float
-    share: float = 0.0  # of what there is to read, 0 to 1
+    share: float = 0.0  # the fraction that has been read, 0 to 1
     problem: str = ""
 
 
 class Rows(NamedTuple):
-    """Records to show behind those before (a tail: above them)."""
+    """Records to append to the list, or to prepend in a live tail."""
 
     rows: list[Shown]
 
 
 class End(NamedTuple):
-    """Nothing more comes, and why. `after`: an offset for each partition where the next search can go on."""
+    """The last event. `after` has the offset in each partition at which the next search can continue."""
 
     reason: str
-    complete: bool  # everything was read that was asked for
+    complete: bool  # the whole requested range was read
     after: Mapping[int, int] | None = None
 
 
@@ -88,7 +87,7 @@ Happening = Progress | Rows | End
 
 @dataclass(slots=True)
 class Search:
-    """One reading of one topic."""
+    """One search or live tail of one topic."""
 
     wanted: Wanted
     reader: BulkReader
@@ -99,21 +98,21 @@ class Search:
     _matched: int = 0
     _skipped: int = 0
     _reached: dict[Key, int] = field(default_factory=dict)  # the next offset to read
-    _oldest: dict[Key, int] = field(default_factory=dict)  # the time of the first record that the last scan read
+    _oldest: dict[Key, int] = field(default_factory=dict)  # the timestamp of the first record of the last scan
     _began_s: float = field(init=False)
 
     def __post_init__(self) -> None:
         self._began_s = self.now_s()
 
     def run(self) -> Iterator[Happening]:
-        """Everything that happens, in order."""
+        """Yield the events in order."""
         count = self.reader.partitions(self.wanted.topic)
         chosen = [each for each in self.wanted.partitions if each < count] or (
             [] if self.wanted.partitions else range(count)
         )
         keys = [(self.wanted.topic, each) for each in chosen]
         if not keys:
-            yield End(f"the topic has {count} partitions, from 0", True)
+            yield End(f"the topic has {count} partitions, numbered from 0", True)
         elif self.wanted.start == LIVE:
             yield from self._tail(keys)
         elif self.wanted.start == NEWEST:
@@ -121,7 +120,7 @@ class Search:
         else:
             yield from self._forwards(keys)
 
-    # -- from somewhere to the end
+    # -- oldest first
 
     def _forwards(self, keys: list[Key]) -> Iterator[Happening]:
         ends = self.reader.offsets(keys, LATEST)
@@ -144,7 +143,7 @@ class Search:
                 return
 
     def _after(self, left: list[Shown]) -> dict[int, int]:
-        """Where to go on: behind what was read, but before what was found and not shown."""
+        """The offsets to continue at: after what was read, but before matches that were not shown."""
         after = {partition: at for (_, partition), at in self._reached.items()}
         for record in left:
             after[record.partition] = min(after[record.partition], record.offset)
@@ -161,19 +160,19 @@ class Search:
             return {key: at if (at := found[key]) >= 0 else ends[key] for key in keys}
         return first
 
-    # -- the newest first
+    # -- newest first
 
     def _backwards(self, keys: list[Key]) -> Iterator[Happening]:
-        """Reads parts of the partitions from their ends on. A record is shown once no other one can be newer."""
+        """Read ranges backwards from the partition ends. A record is shown once no unread one can be newer."""
         first, ends = self.reader.offsets(keys, EARLIEST), self.reader.offsets(keys, LATEST)
         if self.wanted.after is not None:
             ends = {key: min(end, self.wanted.after.get(key[1], 0)) for key, end in ends.items()}
         total = sum(max(0, ends[key] - first[key]) for key in keys)
-        tops = {key: end for key, end in ends.items() if end > first[key]}  # what is below them was not read yet
+        tops = {key: end for key, end in ends.items() if end > first[key]}  # offsets below these are still unread
         parts = dict.fromkeys(tops, max(2 * self.wanted.limit // max(len(tops), 2), 1))  # records to read at once
         times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # of the oldest record that was read
         found: list[Shown] = []
-        left: dict[int, int] = {}  # behind the newest record of a partition that was found and is not shown
+        left: dict[int, int] = {}  # per partition, the offset after the newest match that is not shown
         room = self.wanted.limit
         while True:
             unread_s = max((times[key] for key in tops), default=-math.inf)
@@ -196,10 +195,10 @@ class Search:
                     left[record.partition] = max(left.get(record.partition, 0), record.offset + 1)
                 found = found[:room]
                 if sum(record.size for record in found) > 4 * HELD_BYTES:
-                    reason = "these records are large: ask for fewer"
+                    reason = "these records are large: request fewer"
                     break
                 yield self._progress(total)
-            if reason != _ALL:  # these parts are read again then: the page knows which records it has
+            if reason != _ALL:  # the next search reads these ranges again; the page drops duplicates
                 if found:
                     yield Rows(found)
                 yield End(reason, False, self._below(tops, left))
@@ -214,7 +213,7 @@ class Search:
     def _scan(
         self, starts: Mapping[Key, int], ends: Mapping[Key, int], each_max: int | None
     ) -> Iterator[tuple[list[Shown], str]]:
-        """What matches between two positions of each partition, now and then; at the end why it ended."""
+        """Yield the matches between two offsets of each partition in batches; the last has the reason for ending."""
         left = {key for key, start in starts.items() if start < ends[key]}
         self.reader.forget(list(self.reader.positions))
         self.reader.seek({key: starts[key] for key in left})
@@ -257,7 +256,7 @@ class Search:
     def _read(self, wait_s: float) -> list[Part]:
         try:
             return self.reader.read(wait_s)
-        except OffsetOutOfRange as gone:  # retention was quicker
+        except OffsetOutOfRange as gone:  # retention deleted those records meanwhile
             self.reader.seek(self.reader.offsets([gone.key], EARLIEST))
             return []
 
@@ -265,13 +264,13 @@ class Search:
         if self.ended.is_set():
             return "the session has ended"
         if self.now_s() - self._began_s > self.wanted.seconds_max:
-            return f"{self.wanted.seconds_max:.0f} s are over: narrow the search, or begin elsewhere"
+            return f"the limit of {self.wanted.seconds_max:.0f} s was reached: narrow the search, or start elsewhere"
         if self._scanned >= self.wanted.records_max:
-            return f"{self.wanted.records_max} records were read: narrow the search, or begin elsewhere"
+            return f"{self.wanted.records_max} records were read: narrow the search, or start elsewhere"
         return ""
 
     def _passing(self, partition: int, record: object) -> Shown | None:
-        """The record as it is shown, if it is wanted. What is masked is gone before anything looks."""
+        """The displayable record, if it matches. Masking applies before matching."""
         shown = self.records.shown(partition, record)  # type: ignore[arg-type]
         wanted = self.wanted
         if wanted.text and not any(wanted.text in text.lower() for text in shown.texts()):
@@ -303,10 +302,10 @@ class Search:
         yield End("the session has ended", True)
 
     def _newest_of(self, parts: list[Part], room: int) -> list[Shown]:
-        """The newest records, as many as may be shown; without a filter the others are not even decoded."""
+        """The newest `room` matching records. Without a filter, the others are not decoded."""
         rows: list[Shown] = []
         looked = 0
-        # The quiet partitions first: the busy ones share what is left.
+        # Quiet partitions first, so that the busy ones share the remaining rows.
         for index, part in enumerate(sorted(parts, key=lambda each: sum(batch.count for batch in each.batches))):
             key, shares = (part.topic, part.partition), len(parts) - index
             most = len(rows) + -(-(room - len(rows)) // shares)
@@ -339,13 +338,13 @@ class Search:
 
 
 def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
-    """What to read next, so that all are read back to about the same time: all at first, then the newer half."""
+    """The partitions to read next, so that all reach about the same time: all at first, then the newer half."""
     unread = [key for key in keys if times[key] == math.inf]
     return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]
 
 
 def names_of(record: Shown) -> Names:
-    """What a filter expression knows of a record."""
+    """The variables of a filter expression for a record."""
     return {
         "key": record.key.value,
         "value": record.value.value,

@@ -1,6 +1,6 @@
-"""The schema registry and the Connect workers beside a cluster, asked as the user who is logged in.
+"""Clients for a cluster's schema registry and Connect workers, on behalf of the logged-in user.
 
-Passwords and tokens go only to where nobody else can read them: over TLS, or to this machine.
+Passwords and tokens are sent only over TLS or to a loopback address.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from moldau.client.cluster_state import ClusterState, may
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.client.group_lag import SINK_GROUP_PREFIX
 from moldau.console.cache import Timed
-from moldau.console.page import Context, PageError
+from moldau.console.failures import PageError
+from moldau.console.page import Context
 from moldau.console.watching import seen
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryClient, RegistryRefused
@@ -22,7 +23,7 @@ from moldau.security.acl import Operation
 TIMEOUT_S = 5.0
 NOT_LOGGED_IN = 401
 WITHHELD = (
-    "The schema registry wants a login, and the console sends yours over https or to this machine only. Start the "
+    "The schema registry requires a login, and the console sends yours over https or to this machine only. Start the "
     "registry with --certificate, and the console with --registry https://..."
 )
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -30,10 +31,10 @@ _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
 @contextmanager
 def registry(context: Context) -> Iterator[RegistryClient]:
-    """Raises PageError where the console knows none, or may not tell it who asks."""
+    """A registry client. Raises PageError if none is configured, or if it needs credentials that cannot be sent."""
     url = context.registry
     if not url:
-        raise PageError("The console knows no schema registry. Start it with --registry URL.", 404)
+        raise PageError("No schema registry is configured. Start the console with --registry URL.", 404)
     settings = context.login.connection.settings
     client = registry_client(url, settings)
     try:
@@ -47,13 +48,13 @@ def registry(context: Context) -> Iterator[RegistryClient]:
 
 
 def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
-    """With what `settings` of the user's connection to the cluster may tell it."""
+    """A registry client with the CA and credentials from the user's cluster `settings`."""
     ca_file = settings.get("ssl.ca.location")
     return RegistryClient(url, **credentials(url, settings), ca_file=ca_file, timeout_s=TIMEOUT_S)
 
 
 def credentials(url: str, settings: Mapping[str, str]) -> dict[str, str]:
-    """What a registry may know of the user's login at the cluster. A login in the address itself goes first."""
+    """The user's credentials, if it is safe to send them to `url`. Credentials in the URL take precedence."""
     parts = urlsplit(url if "//" in url else f"http://{url}")
     secret = settings.get("sasl.password", "")
     if parts.username or not secret or not (parts.scheme == "https" or parts.hostname in _LOCAL):
@@ -64,15 +65,15 @@ def credentials(url: str, settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def connect(context: Context) -> ConnectClient:
-    """Raises PageError where the console knows no workers."""
+    """A Connect client. Raises PageError if no worker is configured."""
     url = context.site.options.connect
     if not url:
-        raise PageError("The console knows no Connect workers. Start it with --connect URL.", 404)
+        raise PageError("No Connect worker is configured. Start the console with --connect URL.", 404)
     return ConnectClient(url, timeout_s=TIMEOUT_S)
 
 
 def connectors_seen(context: Context) -> Timed[list[ConnectorStatus]]:
-    """The connectors, how old that is, and why it is not newer. None where the console knows no workers."""
+    """The cached connectors that the user may see; empty if no worker is configured."""
     if not context.site.options.connect:
         return Timed([], 0.0)
     try:
@@ -86,10 +87,10 @@ def connectors_seen(context: Context) -> Timed[list[ConnectorStatus]]:
 def visible_connectors(
     connectors: Iterable[ConnectorStatus], state: ClusterState, groups: Collection[str] = ()
 ) -> list[ConnectorStatus]:
-    """Those that the user may know of. The workers do not know who asks, so the user's view of the cluster decides.
+    """The connectors that the user may see. Workers do not authenticate users, so the cluster's ACLs decide.
 
     Teams read each other's topics, so a connector is the user's only if they may write its topics, or see them and its
-    consumer group. One that lists no topics (it has a pattern or a prefix) is visible only with a right on the cluster.
+    consumer group. One that lists no topics (it has a pattern or a prefix) needs a permission on the cluster.
     """
     if any(may(state.operations, each) for each in (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER)):
         return list(connectors)

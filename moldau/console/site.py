@@ -1,14 +1,12 @@
-"""The console as a whole: its clusters, pages, sessions and how templates are filled. One for the process.
-
-Never here: HTTP (`app.py`).
-"""
+"""The state that all requests share: clusters, sessions, options and the template environment."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
+from urllib.parse import quote, urlencode
 
 import jinja2
 
@@ -16,7 +14,6 @@ from moldau import __version__
 from moldau.console import filters
 from moldau.console.logins import Sessions
 from moldau.console.masking import Masking
-from moldau.console.page import Page, address
 from moldau.console.targets import Target
 
 REFRESHERS = 4
@@ -24,7 +21,7 @@ REFRESHERS = 4
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """`root`: the path below which a reverse proxy shows the console. `public`: its HOST[:PORT] there."""
+    """`root` is the path prefix behind a reverse proxy, and `public` the HOST[:PORT] there."""
 
     root: str = ""
     public: str = ""
@@ -32,17 +29,16 @@ class Options:
     registry: str = ""
     connect: str = ""
     idle_s: float = 1800.0
-    login_always: bool = False  # others than this machine can reach us: nobody gets in without a login
+    login_always: bool = False  # the console is reachable from other machines, so a login is required
     masking: Masking = field(default_factory=Masking)
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
 
 
 class Site:
-    """What all requests share."""
+    """One instance per process."""
 
-    def __init__(self, targets: Sequence[Target], pages: Sequence[Page], options: Options) -> None:
+    def __init__(self, targets: Sequence[Target], options: Options) -> None:
         self.targets = {target.name: target for target in targets}
-        self.pages = tuple(pages)
         self.options = options
         self.executor = ThreadPoolExecutor(REFRESHERS, "refresh")
         self.sessions = Sessions(self.executor, options.idle_s)
@@ -58,18 +54,25 @@ class Site:
         self._templates.globals.update(site=self, version=__version__)
 
     def url(self, *parts: str, **query: Any) -> str:
-        """An address below the console's own."""
+        """A URL below the console's root."""
         return address(self.options.root, parts, query)
 
     def asset(self, path: str) -> str:
-        """The address of a file in `static/`. A new release has new ones, so browsers may keep them."""
+        """The URL of a file in `static/`. It contains the version, so that browsers can cache the file."""
         return f"{self.options.root}/static/{path}?{__version__}"
 
     def render(self, template: str, **values: Any) -> str:
-        """A template's text; names of others are escaped everywhere."""
+        """Render a template. All values are HTML-escaped."""
         return self._templates.get_template(template).render(**{"context": None, **values})
 
     def close(self) -> None:
-        """End all sessions."""
+        """Close all sessions."""
         self.sessions.close()
         self.executor.shutdown(wait=False, cancel_futures=True)
+
+
+def address(root: str, parts: Sequence[str], query: Mapping[str, Any]) -> str:
+    """A quoted URL path with a query. Values that are None or empty are left out."""
+    path = "/".join(quote(part, safe="") for part in parts)
+    given = [(name.rstrip("_"), value) for name, value in query.items() if value not in (None, "", False)]
+    return f"{root}/{path}" + (f"?{urlencode(given, doseq=True)}" if given else "")

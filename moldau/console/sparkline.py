@@ -1,4 +1,4 @@
-"""A series as a small line: the points of an SVG polyline. Pure."""
+"""Draws a time series as the points of an SVG polyline."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def polyline(points: Sequence[tuple[float, float]], since: float, until: float) 
     known = [(time, value) for time, value in points if time >= since and not math.isnan(value)]
     if len(known) < 2 or until <= since:
         return ""
-    # The peak of each piece: a line of 96 pixels has no room for more.
+    # Keep only the peak of each bucket: 96 pixels cannot show more.
     peaks: dict[int, tuple[float, float]] = {}
     for time, value in known:
         piece = int((time - since) / (until - since) * POINTS)

@@ -1,4 +1,4 @@
-"""Rows of a table, sorted and cut into pages as the address says. Pure."""
+"""Sorts and paginates table rows according to the query string."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ROWS = 100
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """One page of a table. `order`: the column that it is sorted by, with a minus if the largest come first."""
+    """One page of a table. `order` is the sort column, with a minus for descending order."""
 
     rows: Sequence[Mapping[str, Any]]
     order: str
@@ -28,7 +28,7 @@ class Rows:
 def arranged(
     rows: Iterable[Mapping[str, Any]], query: Mapping[str, str], default: str, columns: Sequence[str], size: int = ROWS
 ) -> Rows:
-    """`query` may hold `sort` (one of `columns`, -COLUMN turns it) and `page`; nonsense counts as nothing."""
+    """`query` may hold `sort` (one of `columns`; -COLUMN is descending) and `page`. Invalid values are ignored."""
     order = query.get("sort", default)
     column = order.removeprefix("-")
     if column not in columns:

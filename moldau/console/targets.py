@@ -1,7 +1,4 @@
-"""The clusters that the console shows, and how each lets people in.
-
-Lives here: what a broker says of logins before anybody has one. Never here: anybody's credentials (`logins.py`).
-"""
+"""The clusters that the console shows, and the SASL mechanisms that each accepts. No user credentials are stored."""
 
 from __future__ import annotations
 
@@ -17,9 +14,9 @@ TOKEN = "OAUTHBEARER"
 
 
 class Target:
-    """One cluster. `connection` holds nobody's credentials, but for a client certificate of the console's own.
+    """One cluster. `connection` has no credentials, except possibly the console's own client certificate.
 
-    `registry`: its schema registry, where it has one of its own.
+    `registry` is the URL of the cluster's own schema registry, if any.
     """
 
     def __init__(self, name: str, connection: Connection, registry: str = "") -> None:
@@ -27,25 +24,24 @@ class Target:
         self.name = name
         self.registry = registry
         self.tls = protocol.endswith("ssl")
-        self.says_sasl = protocol.startswith("sasl")
         self.connection = without_login(connection)
         self._mechanisms: tuple[str, ...] | None = None
 
     def mechanisms(self) -> tuple[str, ...]:
-        """The SASL mechanisms that its listener accepts; none where it wants no login. Raises Unreachable."""
+        """The SASL mechanisms that the listener accepts; empty without SASL. Raises Unreachable."""
         if self._mechanisms is None:
             self._mechanisms = accepted_mechanisms(self.connection, "moldau-console")
         return self._mechanisms
 
     def with_password(self, user: str, password: str) -> list[Connection]:
-        """The connections of a user, one for each mechanism that the broker accepts: only one may know the user."""
+        """One connection per accepted password mechanism: the user may have credentials for only one."""
         accepted = [each for each in PASSWORDS if each in self.mechanisms()] or [PASSWORDS[0]]
         return [
             self._as({"sasl.mechanism": each, "sasl.username": user, "sasl.password": password}) for each in accepted
         ]
 
     def with_token(self, token: str) -> Connection:
-        """The connection of whom an access token names."""
+        """A connection that authenticates with an access token."""
         return self._as({"sasl.mechanism": TOKEN, "sasl.password": token})
 
     def _as(self, credentials: Mapping[str, str]) -> Connection:
@@ -55,7 +51,7 @@ class Target:
 
 
 def subject_of(token: str) -> str:
-    """Whom an access token names, to be shown; the broker has checked the token."""
+    """The token's subject, for display only: the broker verifies the token."""
     try:
         claims = token.split(".")[1]
         subject = json.loads(urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["sub"]

@@ -1,4 +1,4 @@
-"""How addresses ask for records, and the readers that answer: for the list, its stream, exports and single records."""
+"""Parses record queries from a URL, and creates the readers for lists, streams, exports and single records."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from moldau.client.fetching import BulkReader
 from moldau.client.start import milliseconds
 from moldau.console import searching
 from moldau.console.expressions import BadExpression, compile_expression
-from moldau.console.page import Context, PageError
+from moldau.console.failures import PageError
+from moldau.console.page import Context
 from moldau.console.records import Decode, Headers, Reader, Shown
 from moldau.console.searching import Rows, Search, Wanted
 from moldau.console.services import registry_client
@@ -23,10 +24,10 @@ STARTS = (searching.NEWEST, searching.OLDEST, searching.OFFSET, searching.TIME, 
 
 
 def wanted(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> Wanted:
-    """What an address asks for. Raises PageError."""
+    """The search that a query string describes. Raises PageError."""
     start = query.get("from", searching.NEWEST)
     if start not in STARTS:
-        raise PageError(f"from={start[:40]} is none of {', '.join(STARTS)}")
+        raise PageError(f"from={start[:40]} is not one of {', '.join(STARTS)}")
     at = 0
     if start == searching.TIME:
         at = _time(query.get("at", ""))
@@ -51,22 +52,22 @@ def wanted(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> 
 
 
 def _after(text: str) -> dict[int, int] | None:
-    """Where an earlier search ended: PARTITION:OFFSET,... Raises PageError."""
+    """Parse the offsets at which an earlier search ended: PARTITION:OFFSET,... Raises PageError."""
     if not text:
         return None
     pairs = [each.partition(":")[::2] for each in text.split(",")]
     if not all(part.isascii() and part.isdigit() and len(part) < 20 for pair in pairs for part in pair):
-        raise PageError(f"after: {text[:40]!r} is no list of PARTITION:OFFSET")
+        raise PageError(f"after: {text[:40]!r} is not a list of PARTITION:OFFSET")
     return {int(partition): int(offset) for partition, offset in pairs}
 
 
 def whole(query: Mapping[str, str], name: str, default: int, most: int) -> int:
-    """A number of an address or form. Raises PageError."""
+    """An integer field of a query or form. Raises PageError."""
     text = query.get(name, "").strip()
     if not text:
         return default
     if not (text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most):
-        raise PageError(f"{name}: {text[:40]!r} is no number from 0 to {most}")
+        raise PageError(f"{name}: {text[:40]!r} is not a number from 0 to {most}")
     return int(text)
 
 
@@ -77,27 +78,26 @@ def _time(text: str) -> int:
             text = f"{text}+00:00" if len(text) > len("2026-01-01") else f"{text}T00:00+00:00"
         return milliseconds(text)
     except ValueError:
-        raise PageError(f"at: {text[:40]!r} is no time such as 2026-01-31T12:00 (UTC)") from None
+        raise PageError(f"at: {text[:40]!r} is not a time such as 2026-01-31T12:00 (UTC)") from None
 
 
 def bulk_reader(context: Context, *, live: bool = False) -> BulkReader:
-    """A connection of its own: what it reads is for this user alone."""
+    """A reader with its own connection and the user's credentials."""
     most = searching.TAIL_BYTES if live else 1 << 20
     return BulkReader(context.login.connection, max_bytes=4 * most, partition_max_bytes=most, max_wait_ms=250)
 
 
 def record_reader(context: Context, topic: str) -> Reader:
-    """Decodes by the registry, if there is one, and masks."""
+    """A decoder that uses the registry, if there is one, and the topic's masking rules."""
     return Reader(topic, context.site.options.masking.of(topic), _decode(context))
 
 
 def search(context: Context, asked: Wanted, reader: BulkReader) -> Search:
-    """Ready to run."""
     return Search(asked, reader, record_reader(context, asked.topic), context.login.ended)
 
 
 def one(context: Context, topic: str, partition: int, offset: int) -> Shown:
-    """The record at a place. Raises NotFound."""
+    """The record at an offset. Raises NotFound."""
     asked = Wanted(topic, searching.OFFSET, offset, (partition,), limit=1, seconds_max=10.0, records_max=1000)
     with bulk_reader(context) as reader:
         for each in search(context, asked, reader).run():

@@ -1,6 +1,6 @@
-"""Numbers over the last day, in bounded memory: the last half hour closely, the rest of the day in steps of minutes.
+"""Time series of the last day in bounded memory: fine steps for the last half hour, coarse steps before that.
 
-Pure: times are arguments, in seconds. Never here: where the numbers come from (`watching.py`).
+Times are arguments, in seconds.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ DAY_S = 86_400.0
 FINE_S, FINE_POINTS = 10.0, 180
 COARSE_S, COARSE_POINTS = 300.0, 288
 
-# Names that are remembered; those with the smallest numbers are forgotten first.
+# The most series that are kept. Those with the smallest values are dropped first.
 NAMES_MAX = 2000
 
-# A lag moves if it changed by so much of itself between two windows.
+# A lag counts as changing if it moves by this fraction, and this many records, in one window.
 MOVED = 0.1
 MOVED_RECORDS = 10
 WINDOW_S = 60.0
@@ -26,15 +26,13 @@ EARLIER_S = 300.0
 
 
 class Direction(Enum):
-    """Where a number goes."""
-
     GROWING = "growing"
     FALLING = "falling"
     STEADY = "steady"
 
 
 class _Tier:
-    """The largest values of each step, a bounded number of steps."""
+    """The maximum of each time step, for a bounded number of steps."""
 
     def __init__(self, columns: int, step_s: float, points: int) -> None:
         self.times = array("d")
@@ -43,7 +41,7 @@ class _Tier:
         self._points = points
 
     def add(self, now_s: float, values: Sequence[float]) -> None:
-        # A second less than a step counts: who looks every ten seconds is sometimes a moment early.
+        # One second of tolerance: a poll every ten seconds is sometimes slightly early.
         if self.times and now_s - self.times[-1] < self._step_s - 1:
             for column, value in zip(self.columns, values, strict=True):
                 column[-1] = value if math.isnan(column[-1]) else max(column[-1], value)
@@ -57,7 +55,7 @@ class _Tier:
 
 
 class Series:
-    """Some numbers that belong together. NaN stands for what is not known."""
+    """A time series with several columns. NaN means unknown."""
 
     def __init__(self, columns: int) -> None:
         self._fine = _Tier(columns, FINE_S, FINE_POINTS)
@@ -80,7 +78,7 @@ class Series:
         return self._fine.columns[column][-1] if self._fine.times else math.nan
 
     def change(self, column: int = 0, over_s: float = EARLIER_S, least_s: float = WINDOW_S / 2) -> float | None:
-        """How much the value changes in a second, over the last `over_s`; None where less than `least_s` is known."""
+        """The change per second over the last `over_s`; None with less than `least_s` of data."""
         times, values = self._fine.times, self._fine.columns[column]
         if not times:
             return None
@@ -93,14 +91,14 @@ class Series:
         ]
         if len(known) < 3 or known[-1][0] - known[0][0] < least_s:
             return None
-        # The line that fits best: one late commit does not turn it around.
+        # A least-squares fit, so that one late commit does not reverse the trend.
         mid_time = sum(time_s for time_s, _ in known) / len(known)
         mid_value = sum(value for _, value in known) / len(known)
         spread = sum((time_s - mid_time) ** 2 for time_s, _ in known)
         return sum((time_s - mid_time) * (value - mid_value) for time_s, value in known) / spread
 
     def direction(self, column: int = 0) -> Direction | None:
-        """None where too little is known."""
+        """The trend; None if there is too little data."""
         change = self.change(column)
         if change is None:
             return None
@@ -111,7 +109,7 @@ class Series:
 
 
 class Trends:
-    """A series for each name; the first column says which names matter most."""
+    """A series for each name. The first column decides which are kept at the limit."""
 
     def __init__(self, columns: int, names_max: int = NAMES_MAX) -> None:
         self._columns = columns
@@ -119,7 +117,7 @@ class Trends:
         self._series: dict[str, Series] = {}
 
     def add(self, now_s: float, values: Mapping[str, tuple[float, ...]]) -> None:
-        """What is not among `values` has ended, and is forgotten."""
+        """Add one sample per name. Series whose name is missing from `values` are dropped."""
         for name in self._series.keys() - values.keys():
             del self._series[name]
         kept = values
@@ -134,5 +132,5 @@ class Trends:
             self._series[name].add(now_s, *numbers)
 
     def of(self, name: str) -> Series:
-        """An empty one for a name that is not known."""
+        """The series of a name; an empty one if the name is unknown."""
         return self._series.get(name) or Series(self._columns)

@@ -1,7 +1,6 @@
-"""What one login sees of its cluster, looked at again and again, with the trends of the last day.
+"""Polls a cluster's state with one login's permissions, and keeps the trends of the last day.
 
-A look is a few requests to each broker, whatever the number of topics and groups. Never here: what of it is wrong
-(`findings.py`), and pages.
+A poll sends a few requests to each broker, regardless of the number of topics and groups.
 """
 
 from __future__ import annotations
@@ -28,16 +27,16 @@ from moldau.security.acl import Operation
 
 Clock = Callable[[], float]
 
-# Disks and the quorum change slowly, and are asked for less often.
+# Disks and the quorum change slowly, so they are polled less often.
 SLOW_S = 30.0
-# Looking takes at most one part in so many of a broker's time, while nobody has the page open.
+# While no page is open, polling takes at most 1/SHARE of the time.
 SHARE = 25
 
 KEY = "watch"
 
 
 class TopicRate(NamedTuple):
-    """Records written in a second, of late."""
+    """The records per second that a topic received since the last poll."""
 
     name: str
     per_s: float
@@ -45,9 +44,9 @@ class TopicRate(NamedTuple):
 
 @dataclass(frozen=True)
 class Seen:
-    """One look. `directories` and `quorum` are None for who may not ask for them.
+    """The result of one poll. `directories` and `quorum` are None if the user may not describe them.
 
-    `silent`: brokers whose groups are not known, and why.
+    `silent` maps each broker whose groups are unknown to the reason.
     """
 
     at_ms: int
@@ -64,7 +63,7 @@ class Seen:
 
 
 class Watch:
-    """Remembers, for one login. `look` is for one thread at a time; what it gives is for all."""
+    """Polls for one login and keeps its trends. Polls are serialized; their results can be shared by threads."""
 
     def __init__(self, now: Clock = time.time) -> None:
         self._now = now
@@ -77,12 +76,12 @@ class Watch:
         self._quorum: Quorum | None = None
         self._looked_at = 0.0
         self._took_s = 0.0
-        self.groups = Trends(2)  # records and seconds behind
-        self.disks = Trends(1)  # bytes that are left, by broker and path
-        self.rate = Series(1)  # records written in a second
+        self.groups = Trends(2)  # lag in records and in seconds
+        self.disks = Trends(1)  # free bytes, by broker and path
+        self.rate = Series(1)  # records produced per second
 
     def is_due(self) -> bool:
-        """Whether it is time to look when nobody has a page open."""
+        """Whether a background poll is due."""
         return self._now() - self._looked_at >= SHARE * self._took_s
 
     def look(self, brokers: Brokers) -> Seen:
@@ -104,7 +103,7 @@ class Watch:
             return seen
 
     def _rates(self, brokers: Brokers, state: ClusterState, now_s: float) -> list[TopicRate]:
-        """Of the topics that were written to since the last look, the busiest first."""
+        """The rates of the topics that received records since the last poll, the busiest first."""
         found = offsets_by_time(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
         ends: dict[str, int] = {}
         for (topic, _), end in found.items():
@@ -132,7 +131,7 @@ class Watch:
 
 
 def disk_name(directory: LogDirectory) -> str:
-    """How a log directory is called in `Watch.disks`."""
+    """The key of a log directory in the disk trends."""
     return f"{directory.broker}:{directory.path}"
 
 
@@ -142,7 +141,7 @@ def _directories(brokers: Brokers) -> tuple[LogDirectory, ...] | None:
         try:
             found += broker_directories(brokers, node_id)
         except Unreachable:
-            continue  # its partitions tell that it is away
+            continue  # the partition findings report that it is down
         except KafkaError:
             return None
     return tuple(found)
@@ -156,23 +155,23 @@ def _quorum(brokers: Brokers) -> Quorum | None:
 
 
 def watch_of(login: Login) -> Watch:
-    """What this login remembers."""
+    """This login's monitor."""
     watch: Watch = login.store.setdefault(KEY, Watch())
     return watch
 
 
 def seen(login: Login) -> Timed[Seen]:
-    """The newest look, with its age."""
+    """The latest snapshot, with its age."""
     return login.survey(KEY, watch_of(login).look)
 
 
 def may_here(login: Login, operation: Operation) -> bool:
-    """Whether the login may do something at the cluster, as far as is known: it never asks."""
+    """Whether the login may perform a cluster operation; True if unknown. It sends no request."""
     known: Seen | None = login.known(KEY)
     return known is None or may(known.state.operations, operation)
 
 
 def observe(login: Login) -> None:
-    """Look from time to time, so that there are trends when somebody opens a page."""
+    """Poll in the background, so that trends exist when a page is opened."""
     if watch_of(login).is_due():
         seen(login)

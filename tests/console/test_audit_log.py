@@ -34,4 +34,4 @@ def test_kinds_of_events() -> None:
 
 @pytest.mark.parametrize("text", [b"", b"{", b"[]", b'{"data":1,"type":2}', b'"\xff"', b"[" * 100_000])
 def test_what_is_no_event_is_shown_as_that(text: bytes) -> None:
-    assert event(1, text).action == "is no event of an audit log"
+    assert event(1, text).action == "not an audit event"

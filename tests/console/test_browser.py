@@ -178,7 +178,7 @@ def test_topics_are_filtered_while_one_types(served: Served, tab: Tab) -> None:
     page.goto(f"{served.url}/topics")
     page.keyboard.press("/")
     page.keyboard.type("nothing like this")
-    expect(page.get_by_text("No topic has this in its name.")).to_be_visible()
+    expect(page.get_by_text("No topic matches.")).to_be_visible()
     expect(page).to_have_url(f"{served.url}/topics?q=nothing+like+this")
     page.get_by_role("searchbox").fill("ord")
     expect(page.get_by_role("link", name="orders")).to_be_visible()

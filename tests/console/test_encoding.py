@@ -7,7 +7,7 @@ from typing import cast
 import pytest
 
 from moldau.console.encoding import encode
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 from moldau.registry.client import Registered, RegistryClient
 from moldau.registry.formats import SchemaError, parse
 from tests.support.surroundings import ORDER
@@ -38,7 +38,7 @@ def test_the_id_stands_before_the_data(registry: RegistryClient, schema: str) ->
 
 
 def test_what_does_not_fit(registry: RegistryClient) -> None:
-    with pytest.raises(PageError, match="Which schema"):
+    with pytest.raises(PageError, match="Enter a subject"):
         encode(registry, "", "{}")
     with pytest.raises(PageError, match="needs JSON"):
         encode(registry, "7", "{")

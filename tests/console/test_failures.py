@@ -6,8 +6,7 @@ import confluent_kafka
 import pytest
 
 from moldau.client.errors import LoginFailed, NotFound, NotListening
-from moldau.console.failures import describe
-from moldau.console.page import PageError
+from moldau.console.failures import PageError, describe
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, KafkaError
 
 

@@ -53,7 +53,7 @@ def test_nothing_is_wrong() -> None:
 def test_partitions_and_brokers() -> None:
     parts = (Partition(0, -1, (3,), ()), Partition(1, 1, (1, 3), (1,)), Partition(2, 1, (1, 2, 3), (1, 2)))
     assert found(state(*parts)) == [
-        (Severity.PROBLEM, "Broker 3 is away"),
+        (Severity.PROBLEM, "Broker 3 is down"),
         (Severity.PROBLEM, "1 offline partition: orders-0"),
         (Severity.PROBLEM, "1 partition with only one in-sync replica: orders-1"),
         (Severity.WARNING, "1 under-replicated partition: orders-2"),

@@ -18,8 +18,8 @@ def test_every_login_in_use_is_looked_at() -> None:
 
     pages = [Page("/a", "A", [], fail), Page("/b", "B", [], lambda login: seen.append(login.target.name))]
     target = Target("here", Connection.build("localhost:1", ""))
-    site = Site([target], pages, Options())
-    observing = Observing(site)
+    site = Site([target], Options())
+    observing = Observing(site, pages)
     observing.look()
     site.sessions.nobody(target)
     observing.look()

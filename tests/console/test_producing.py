@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 from moldau.console.producing import as_field, from_field, headers_from, headers_text
 
 

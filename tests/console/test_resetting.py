@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.reset import Step, Target, To
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 from moldau.console.resetting import KINDS, plan_text, target_of
 
 NOW_MS = 1_700_000_000_000

@@ -18,14 +18,14 @@ from tests.support.ports import refusing_port
 def test_a_cluster_without_logins_is_not_for_other_machines(broker: InProcess) -> None:
     target = Target("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
     assert greeting(target, Options()) == ""
-    with pytest.raises(ConfigError, match="everybody who reaches the console"):
+    with pytest.raises(ConfigError, match="anyone who reaches the console"):
         greeting(target, Options(login_always=True))
 
 
 def test_a_cluster_that_is_away_does_not_stop_the_start() -> None:
     with refusing_port() as port:
         said = greeting(Target("here", Connection.build(f"127.0.0.1:{port}", "")), Options())
-    assert "asks again" in said
+    assert "will try again" in said
 
 
 def test_an_address_that_is_taken() -> None:

@@ -151,7 +151,7 @@ def test_a_search_ends_when_it_has_read_enough() -> None:
     assert "1000 records were read" in end.reason
     ticks = iter(range(10_000))
     _, late = happened(Log({0: 100_000}), lambda: next(ticks) * 1.0, start="newest", text="nowhere", seconds_max=30)
-    assert "30 s are over" in late.reason
+    assert "the limit of 30 s was reached" in late.reason
 
 
 class Turns:

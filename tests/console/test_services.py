@@ -10,7 +10,7 @@ import pytest
 
 from moldau.client.cluster_state import ClusterState, TopicState
 from moldau.client.connect_rest import ConnectorStatus
-from moldau.console.page import PageError
+from moldau.console.failures import PageError
 from moldau.console.services import credentials, registry, registry_client, visible_connectors
 from moldau.registry.client import RegistryRefused, RegistryUnreachable
 from moldau.security.acl import Operation

@@ -1,13 +1,19 @@
-"""Templates escape what users write."""
+"""Templates and URLs escape what users write."""
 
 from __future__ import annotations
 
-from moldau.console.site import Options, Site
+from moldau.console.site import Options, Site, address
 
 
 def test_markup_stays_text() -> None:
-    site = Site([], [], Options(root="/k"))
+    site = Site([], Options(root="/k"))
     page = site.render("error.html", status=400, message="<script>alert(1)</script>", target=None)
     assert "<script>alert" not in page
     assert site.asset("console.css").startswith("/k/static/console.css?")
     site.close()
+
+
+def test_names_of_users_cannot_leave_their_place() -> None:
+    assert (
+        address("/x", ("c", "a/b?#%"), {"q": "&=", "none": None, "from_": "1"}) == "/x/c/a%2Fb%3F%23%25?q=%26%3D&from=1"
+    )

@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 from moldau.client.config import Connection
 from moldau.client.group_state import commit
 from moldau.client.wire import Brokers
-from moldau.console.pages import PAGES
+from moldau.console.navigation import PAGES
 from moldau.console.site import Options
 from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
@@ -242,5 +242,5 @@ def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> No
             cluster.wait_in_sync("moved", replicas=2)
             assert 1 not in cluster.partition("moved").replica_nodes
             cluster.nodes[3].kill()
-            until(lambda: "Broker 3 is away Start broker 3 again" in web.get("/overview").text)
-            assert "Broker 3 away" in web.get("/brokers").text
+            until(lambda: "Broker 3 is down Start broker 3 again" in web.get("/overview").text)
+            assert "Broker 3 down" in web.get("/brokers").text

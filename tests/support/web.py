@@ -12,7 +12,7 @@ from starlette.testclient import TestClient
 
 from moldau.client.config import Connection
 from moldau.console.app import build
-from moldau.console.pages import PAGES
+from moldau.console.navigation import PAGES
 from moldau.console.site import Options, Site
 from moldau.console.targets import Target
 
@@ -41,9 +41,11 @@ class Web:
         connections = {
             name: Connection.build(each, each) if isinstance(each, str) else each for name, each in clusters.items()
         }
-        self.site = Site([Target(name, each) for name, each in connections.items()], PAGES, options)
+        self.site = Site([Target(name, each) for name, each in connections.items()], options)
         self.cluster = next(iter(clusters))
-        self.client = TestClient(build(self.site), base_url="http://127.0.0.1:8080", raise_server_exceptions=True)
+        self.client = TestClient(
+            build(self.site, PAGES), base_url="http://127.0.0.1:8080", raise_server_exceptions=True
+        )
 
     def __enter__(self) -> Self:
         self.client.__enter__()

@@ -1,4 +1,4 @@
-"""Who may do what: the entries, whether somebody may do something and by which rule, and new entries."""
+"""The ACL page: list, create and delete ACLs, and check whether an operation is allowed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from starlette.responses import Response
 
 from moldau.client.acls import acls, create_acls, delete_acls, rules
 from moldau.client.cluster_state import may
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged
 from moldau.console.watching import seen
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -30,7 +31,7 @@ LOCAL = "127.0.0.1"
 
 
 def show(context: Context) -> Response:
-    """The entries; above them the answer to "may X do Y?", if the address asks."""
+    """The list of ACLs, and the result of an access check if the query requests one."""
     try:
         found, age_s, problem = context.login.snapshot("acls", acls)
     except KafkaError as error:
@@ -40,7 +41,7 @@ def show(context: Context) -> Response:
             "absent.html",
             title="ACLs",
             missing="This cluster has no authorizer: every client may do everything.",
-            step="To have ACLs, set on every broker:",
+            step="To use ACLs, set on every broker:",
             example="authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         )
     q = context.query.get("q", "").lower()
@@ -69,7 +70,7 @@ def show(context: Context) -> Response:
 
 
 def explained(context: Context, found: list[AclBinding]) -> Explanation:
-    """Whether somebody may do something, and why. Raises NotAnEntry."""
+    """Run the access check of the query. Raises NotAnEntry."""
     asked = context.query
     principal = asked["principal"].strip()
     kind = value_of(asked.get("kind", "topic"), KINDS, "kind of resource")
@@ -94,11 +95,11 @@ def _row(each: AclBinding) -> dict[str, Any]:
 
 
 def create(context: Context) -> Response:
-    """Entries from the form, one for each operation, or what a program needs that reads or writes a topic."""
+    """Create one ACL per selected operation, or the ACLs of the consumer or producer preset."""
     form = context.form
     principal = form.get("principal", "").strip()
     if not principal:
-        raise PageError("Whom is it for? Name a principal, as alice or User:alice.")
+        raise PageError("Enter a principal, such as alice or User:alice.")
     who = principal if ":" in principal else f"User:{principal}"
     name, group = form.get("name", "").strip(), form.get("group", "").strip()
     pattern = Pattern.PREFIXED if form.get("prefixed") else Pattern.LITERAL
@@ -127,9 +128,9 @@ def delete(context: Context) -> Response:
     """Delete one entry."""
     wanted = parse(context.form.get("entry", ""))
     if not wanted:
-        raise PageError("Which entry?")
+        raise PageError("No ACL was selected.")
     count = delete_acls(context.login.connection, [AclFilter(*each) for each in wanted])
-    text = f"Deleted: {'; '.join(map(sentence, wanted))}" if count else "The entry was gone already."
+    text = f"Deleted: {'; '.join(map(sentence, wanted))}" if count else "The ACL was already deleted."
     return context.done(text, context.url("acls"))
 
 

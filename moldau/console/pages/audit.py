@@ -1,4 +1,4 @@
-"""The audit log: who logged in, changed something, or was refused."""
+"""The audit log page: logins, changes and denials."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from starlette.responses import Response
 from moldau.client.link import NotSpoken
 from moldau.client.wire import Brokers
 from moldau.console.audit_log import SETTING, Events, audit_topic, newest
-from moldau.console.page import Context, Page, PageError, get
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get
 from moldau.core.base.errors import KafkaError
 
 COUNT = 500
@@ -30,7 +31,7 @@ def show(context: Context) -> Response:
     q, kind, before = context.query.get("q", ""), context.query.get("kind", ""), context.query.get("before", "")
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
-        raise PageError(f"{before[:40]!r} is no offset.")
+        raise PageError(f"{before[:40]!r} is not an offset.")
     found, age_s, problem = Events([], 0, 0), None, ""
     if topic and before:
         found = newest(context.login.connection, topic, COUNT, int(before))

@@ -1,4 +1,4 @@
-"""The brokers: who is there, what they hold, their disks and settings; and the controllers."""
+"""The broker pages: replicas, log directories, configs and the controller quorum."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from moldau.client.broker_settings import BrokerSetting, alter_broker_settings, 
 from moldau.client.cluster_state import may
 from moldau.client.errors import NotFound
 from moldau.client.wire import Brokers
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged
 from moldau.console.watching import Seen, seen
 from moldau.security.acl import Operation
@@ -20,7 +21,7 @@ COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
 
 
 def rows_of(found: Seen) -> list[dict[str, Any]]:
-    """Every broker, also those that are away."""
+    """A row for every broker, including those that are down."""
     leads: Counter[int] = Counter()
     replicas: Counter[int] = Counter()
     behind: Counter[int] = Counter()
@@ -91,16 +92,16 @@ def _settings(brokers: Brokers, node: int) -> list[BrokerSetting]:
 
 def _node(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 10):
-        raise PageError(f"{text[:40]!r} is no id of a broker.")
+        raise PageError(f"{text[:40]!r} is not a broker id.")
     return int(text)
 
 
 def change(context: Context) -> Response:
-    """Set a setting, or take it back to what the broker was started with."""
+    """Set a dynamic broker config, or remove it."""
     node, name = _node(context.form.get("id", "")), context.form.get("name", "").strip()
     everywhere = context.form.get("everywhere") == "1"
     if not name:
-        raise PageError("Which setting?")
+        raise PageError("Enter the name of a setting.")
     with context.login.brokers() as brokers:
         brokers.refresh()
         target = None if everywhere else node

@@ -1,4 +1,4 @@
-"""Several topics at once: what is chosen in the list is shown again before it is deleted."""
+"""Bulk deletion of topics or their records, with a review step."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from starlette.responses import Response
 
 from moldau.client.wire_admin import delete_records
 from moldau.client.wire_topics import LATEST, TopicInfo, delete_topic, offsets
-from moldau.console.failures import describe
-from moldau.console.page import Context, Page, PageError, post
+from moldau.console.failures import PageError, describe
+from moldau.console.page import Context, Page, post
 from moldau.console.pages.topics import survey
 from moldau.console.pages.trim import event_warning
 
@@ -15,12 +15,12 @@ RECORDS, TOPICS = "records", "topics"
 
 
 def _chosen(context: Context) -> list[TopicInfo]:
-    """Those that are there and may be deleted. Raises PageError."""
+    """The selected topics that exist and may be deleted. Raises PageError."""
     known = context.login.survey("topics", survey).value.topics
     found = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
     found = [topic for topic in found if "DELETE" in topic.may and not topic.internal]
     if not found:
-        raise PageError("Choose topics first: those that you may delete have a box before their name.")
+        raise PageError("Select topics first: those that you may delete have a checkbox.")
     return found
 
 
@@ -41,7 +41,7 @@ def _what(context: Context) -> str:
 
 
 def delete(context: Context) -> Response:
-    """Delete them one by one; what one topic refuses does not keep the others."""
+    """Delete them one by one. A failure for one topic does not stop the others."""
     chosen, what, refused = _chosen(context), _what(context), []
     for topic in chosen:
         try:

@@ -1,13 +1,15 @@
-"""Connectors, of `moldau connect` and Kafka Connect alike: what they do, why they failed, and their settings.
+"""The connector pages, for `moldau connect` and Kafka Connect: status, errors, configs and actions.
 
-The workers do not know who asks, so the console does: changes need ALTER at the cluster, settings DESCRIBE_CONFIGS.
+Workers do not authenticate users, so the console authorizes: changes need ALTER on the cluster, and viewing configs
+needs DESCRIBE_CONFIGS.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from starlette.responses import Response
 
@@ -15,9 +17,10 @@ from moldau.client.cluster_state import may
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRefused
 from moldau.client.errors import NotFound
 from moldau.console.connector_form import config_of, fields, shown
-from moldau.console.page import Context, Page, PageError, get, post
-from moldau.console.services import connect, connector_topics, connectors_seen, visible_connectors
-from moldau.console.sink_lag import sink_lag
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
+from moldau.console.pages.topics import survey
+from moldau.console.services import connect, connector_topics, connectors_seen, sink_group, visible_connectors
 from moldau.console.tables import arranged
 from moldau.console.watching import seen
 from moldau.security.acl import Operation
@@ -33,7 +36,7 @@ def _may(context: Context, operation: Operation) -> bool:
 
 def _need(context: Context, operation: Operation) -> None:
     if not _may(context, operation):
-        raise PageError(f"You need {operation.name} at the cluster for this.", 403)
+        raise PageError(f"You need {operation.name} on the cluster for this.", 403)
 
 
 def show(context: Context) -> Response:
@@ -42,8 +45,8 @@ def show(context: Context) -> Response:
         return context.page(
             "absent.html",
             title="Connectors",
-            missing="This console knows no Kafka Connect workers.",
-            step="Start it with their address:",
+            missing="No Kafka Connect worker is configured.",
+            step="Start the console with its address:",
             example="--connect http://localhost:8083",
         )
     client = connect(context)
@@ -74,17 +77,17 @@ def show(context: Context) -> Response:
 
 
 def show_one(context: Context) -> Response:
-    """Tasks with their errors, settings, and where the connector is."""
+    """One connector: its tasks with their errors, its config and its offsets."""
     client, name = connect(context), context.query.get("connector", "")
     try:
         found = client.connector(name)
     except ConnectRefused as error:
         if error.status == 404:
-            raise NotFound(f"Connector {name} is not there.") from None
+            raise NotFound(f"Connector {name} does not exist.") from None
         raise
     view = seen(context.login).value
     if not visible_connectors([found], view.state, view.groups):
-        raise NotFound(f"Connector {name} is not there.")
+        raise NotFound(f"Connector {name} does not exist.")
     try:
         offsets = client.offsets(name)
     except ConnectRefused:
@@ -103,8 +106,42 @@ def show_one(context: Context) -> Response:
     )
 
 
+class SinkLag(NamedTuple):
+    """`records` is None where it is not known; `group` is empty where the user sees no such group."""
+
+    records: int | None
+    group: str
+
+
+def sink_lag(context: Context, sink: ConnectorStatus) -> SinkLag:
+    """A sink's lag in the topics that the user may see, even if it failed before its first commit and has no group.
+
+    Without a committed offset, a sink starts at the oldest record.
+    """
+    name = sink_group(sink)
+    group = seen(context.login).value.groups.get(name)
+    found = context.login.survey("topics", survey).value
+    keys = [key for topic in subscribed(sink.config, found.topics) for key in found.topics[topic].keys]
+    committed = {} if group is None else group.group.committed
+    # A group that the user may not see looks like one that does not exist.
+    if not keys or any(key not in found.ends for key in keys) or (group is None and not sink.failed):
+        return SinkLag(None, name if group else "")
+    records = sum(max(0, found.ends[key] - max(committed.get(key, 0), found.starts.get(key, 0))) for key in keys)
+    return SinkLag(records, name if group else "")
+
+
+def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
+    """Those of `topics` that a sink with this configuration reads."""
+    named = {each.strip() for each in config.get("topics", "").split(",")}
+    try:
+        pattern = re.compile(config.get("topics.regex", ""))
+    except re.error:  # a Java worker accepts expressions that Python does not
+        return []
+    return [topic for topic in topics if topic in named or pattern.fullmatch(topic)]
+
+
 def _without_texts(found: ConnectorStatus) -> ConnectorStatus:
-    """Only the kinds of its errors: their texts may quote records whose fields are masked."""
+    """Keep only the error classes: error messages may quote masked record fields."""
     tasks = tuple(replace(task, trace=_kind(task.trace)) for task in found.tasks)
     return replace(found, trace=_kind(found.trace), tasks=tasks)
 
@@ -115,7 +152,7 @@ def _kind(trace: str) -> str:
 
 
 def reason(trace: str) -> str:
-    """The line of a trace that says why: Python puts it last, Java first."""
+    """The line of a stack trace with the error: the last in Python, the first in Java."""
     lines = [line.strip() for line in trace.splitlines() if line.strip()]
     return (lines[-1] if trace.startswith("Traceback") else lines[0]) if lines else ""
 
@@ -125,7 +162,7 @@ _ACTIONS: Mapping[str, tuple[str, Callable[[ConnectClient, str], None]]] = {
     "resume": ("was resumed", ConnectClient.resume),
     "stop": ("was stopped", ConnectClient.stop),
     "restart": ("was restarted", ConnectClient.restart),
-    "reset": ("begins anew when it is resumed", ConnectClient.delete_offsets),
+    "reset": ("starts from the beginning when it is resumed", ConnectClient.delete_offsets),
     "delete": ("was deleted", ConnectClient.delete),
 }
 
@@ -138,18 +175,18 @@ def act(context: Context) -> Response:
     if action == "task":
         task = context.form.get("task", "")
         if not (task.isascii() and task.isdigit() and len(task) < 10):
-            raise PageError(f"{task[:40]!r} is no task.")
+            raise PageError(f"{task[:40]!r} is not a task id.")
         client.restart_task(name, int(task))
         return context.done(f"Task {task} of {name} was restarted.", where)
     if action not in _ACTIONS:
-        raise PageError(f"{action[:40]!r} is nothing that a connector does.")
+        raise PageError(f"{action[:40]!r} is not a connector action.")
     text, call = _ACTIONS[action]
     call(client, name)
     return context.done(f"{name} {text}.", context.url("connectors") if action == "delete" else where)
 
 
 def edit(context: Context) -> Response:
-    """The form: of a connector that is there, or of a new one once its class is chosen."""
+    """The form for an existing connector, or for a new one once its class is chosen."""
     _need(context, Operation.ALTER)
     client, name, plugin = connect(context), context.query.get("connector", ""), context.query.get("class", "")
     if not name and not plugin:
@@ -167,7 +204,7 @@ def _form(
     *,
     is_first: bool,
 ) -> Response:
-    """`is_first`: nobody has filled it in yet, so that what is missing is no error."""
+    """`is_first`: the form has not been submitted yet, so missing values are not errors."""
     checks = client.validate(config)
     every = fields(config, checks, before)
     return context.page(
@@ -182,7 +219,7 @@ def _form(
 
 
 def save(context: Context) -> Response:
-    """Have the worker check the settings, and take them if nothing is wrong; else show the form with the errors."""
+    """Validate the config on the worker and save it, or show the form with the errors."""
     _need(context, Operation.ALTER)
     client, name = connect(context), context.form.get("connector", "")
     before = client.connector(name).config if name else {}

@@ -1,4 +1,4 @@
-"""The groups that read a topic, and how far behind they are in it."""
+"""A topic's consumers tab: the groups that consume it, and their lag."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One consumer group: its lag over the day, partitions, members, and what can be done with it."""
+"""The page of one consumer group: lag history, partitions, members, offset reset and deletion."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from moldau.client.errors import NotFound
 from moldau.client.group_lag import GroupLag
 from moldau.client.group_state import GroupState, delete_group, one_group
 from moldau.client.wire_admin import delete_committed
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.pages.groups import group_row
 from moldau.console.resetting import EACH, KINDS, apply, plan_text, planned
 from moldau.console.tables import arranged
@@ -24,14 +25,14 @@ COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "memb
 
 
 def _find(context: Context) -> tuple[GroupLag, Seen, float, str]:
-    """The group that the address names. Raises NotFound."""
+    """The group that the query selects. Raises NotFound."""
     name = context.query.get("group", "")
     found, age_s, problem = seen(context.login)
-    if name not in found.groups:  # it may be newer than the list
+    if name not in found.groups:  # it may be newer than the cached list
         context.login.forget()
         found, age_s, problem = seen(context.login)
     if name not in found.groups:
-        raise NotFound(f"Group {name} is not there, or you may not see it.")
+        raise NotFound(f"Group {name} does not exist, or you may not see it.")
     return found.groups[name], found, age_s, problem
 
 
@@ -81,13 +82,13 @@ def show_chart(context: Context) -> Response:
 
 
 def show_reset(context: Context) -> Response:
-    """The form, and below it what would change. Nothing is written."""
+    """The reset form, with a preview of the changes. Nothing is committed."""
     name, kind, value = (context.query.get(each, "") for each in ("group", "to", "value"))
     steps, wrong = [], ""
     group: GroupState | None = None
     with context.login.brokers() as brokers:
         brokers.refresh()
-        with suppress(NotFound):  # a new one begins with its first positions
+        with suppress(NotFound):  # committing offsets creates the group
             group = one_group(brokers, name)
         if kind:
             try:
@@ -115,7 +116,7 @@ def show_reset(context: Context) -> Response:
 
 
 def reset(context: Context) -> Response:
-    """Write the plan that was shown."""
+    """Commit the plan that was shown."""
     name = context.form.get("group", "")
     with context.login.brokers() as brokers:
         count = apply(brokers, name, context.form.get("plan", ""))
@@ -126,7 +127,7 @@ def reset(context: Context) -> Response:
 
 
 def delete(context: Context) -> Response:
-    """Delete the group with its positions."""
+    """Delete the group and its committed offsets."""
     name = context.form.get("group", "")
     with context.login.brokers() as brokers:
         delete_group(brokers, name)
@@ -134,7 +135,7 @@ def delete(context: Context) -> Response:
 
 
 def forget_topic(context: Context) -> Response:
-    """Delete the positions in a topic that the group does not read any more."""
+    """Delete the committed offsets of a topic that the group no longer consumes."""
     name, topic = context.form.get("group", ""), context.form.get("topic", "")
     with context.login.brokers() as brokers:
         keys = [key for key in one_group(brokers, name).committed if key[0] == topic]

@@ -1,4 +1,4 @@
-"""The list of consumer groups: who reads what, and how far behind."""
+"""The list of consumer groups with their lag."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def group_row(watch: Watch, found: Seen, lag: GroupLag) -> dict[str, Any]:
 
 
 def show(context: Context) -> Response:
-    """The list, filtered and sorted; the furthest behind first."""
+    """The list, filtered and sorted; the largest lag first."""
     found, age_s, problem = seen(context.login)
     q, state = context.query.get("q", ""), context.query.get("state", "")
     lags = [
@@ -45,7 +45,7 @@ def show(context: Context) -> Response:
         if q.lower() in name.lower() and (not state or lag.group.state == state)
     ]
     watch = watch_of(context.login)
-    # Lines are drawn for the rows that are shown only: they cost more than all the rest.
+    # Sparklines are the most expensive part, so they are drawn only for the visible rows.
     light = [
         {
             "lag": lag,

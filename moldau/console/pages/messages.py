@@ -1,4 +1,4 @@
-"""A topic's records: the list with its search, the stream behind it, one record, and exports."""
+"""A topic's messages tab: search and live tail, single records, downloads and exports."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from starlette.concurrency import run_in_threadpool
 from starlette.responses import Response, StreamingResponse
 
 from moldau.console import searching
-from moldau.console.failures import describe
+from moldau.console.failures import PageError, describe
 from moldau.console.filters import plain
-from moldau.console.page import Context, Page, PageError, get
+from moldau.console.page import Context, Page, get
 from moldau.console.pages.topic import find, topic_page
 from moldau.console.records import Content, Shown, as_object, pretty
 from moldau.console.searching import End, Progress, Rows, Wanted
@@ -28,13 +28,13 @@ EXPORT_MAX = 100_000
 EXPORT_S = 300.0
 VALUE_SHOWN = 400  # characters in the list
 MASKED = "Some of this record is masked: it cannot be sent again from here."
-FORMULA = ("=", "+", "-", "@", "\t", "\r")  # what spreadsheets take for one
+FORMULA = ("=", "+", "-", "@", "\t", "\r")  # spreadsheets treat these prefixes as a formula
 # Control characters that a terminal would execute, and halves of surrogate pairs, which UTF-8 cannot hold.
 UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 def show(context: Context) -> Response:
-    """The page without its records: a stream brings them."""
+    """The page without records: the browser loads them from the stream."""
     topic, _, _, _ = find(context)
     problem = ""
     try:
@@ -56,7 +56,7 @@ def show(context: Context) -> Response:
 
 
 def stream(context: Context) -> Response:
-    """Events of a search or a live tail, until it ends or nobody listens."""
+    """Server-sent events of a search or live tail, until it ends or the browser disconnects."""
     asked = wanted(context.params["topic"], context.query)
     events = _events(context, asked)
     return StreamingResponse(_in_thread(events), media_type="text/event-stream")
@@ -92,7 +92,7 @@ def _event(name: str, data: Any) -> str:
 
 
 async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
-    """Each item is made in a thread. The iterator is closed when nobody listens any more."""
+    """Run a blocking iterator in the thread pool. It is closed when the client disconnects."""
 
     def take() -> str | None:
         return next(items, None)
@@ -108,7 +108,7 @@ async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
 
 
 def record(context: Context) -> Response:
-    """One record with everything it has."""
+    """The page of one record."""
     topic, _, _, _ = find(context)
     partition, offset = whole(context.query, "partition", 0, 1 << 31), whole(context.query, "offset", 0, 1 << 63)
     found = one(context, topic.name, partition, offset)
@@ -137,7 +137,7 @@ def download(context: Context) -> Response:
     """The bytes of one key or value; of a masked one, the text that the page shows."""
     topic, part = context.params["topic"], context.query.get("part", "value")
     if part not in ("key", "value"):
-        raise PageError("part is key or value")
+        raise PageError("part must be key or value")
     partition, offset = whole(context.query, "partition", 0, 1 << 31), whole(context.query, "offset", 0, 1 << 63)
     found = one(context, topic, partition, offset)
     content = found.key if part == "key" else found.value
@@ -154,13 +154,13 @@ def export(context: Context) -> Response:
     """The records that a search finds, as a file."""
     topic, form = context.params["topic"], context.query.get("format", "ndjson")
     if form not in ("ndjson", "raw", "csv"):
-        raise PageError("format is ndjson, raw or csv")
+        raise PageError("format must be ndjson, raw or csv")
     asked = wanted(topic, context.query, EXPORT_MAX)
     if asked.start == searching.LIVE:
-        raise PageError("A live tail has no end: choose another beginning for an export.")
+        raise PageError("A live tail has no end: choose another start for an export.")
     asked = Wanted(**{**{name: getattr(asked, name) for name in Wanted.__slots__}, "seconds_max": EXPORT_S})
     lines = _csv(_found(context, asked)) if form == "csv" else _ndjson(_found(context, asked), raw=form == "raw")
-    first = next(lines, "")  # what is not there, or not allowed, is a page and no file
+    first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
     suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
     return StreamingResponse(
@@ -174,7 +174,7 @@ def _found(context: Context, asked: Wanted) -> Iterator[list[Shown]]:
     with bulk_reader(context) as reader:
         for each in search(context, asked, reader).run():
             if isinstance(each, End) and not each.complete and each.reason != searching.MORE:
-                raise PageError(f"The export is not complete: {each.reason}")  # the download fails, and says so
+                raise PageError(f"The export is not complete: {each.reason}")  # aborts the download
             yield each.rows if isinstance(each, Rows) else []
 
 
@@ -218,7 +218,7 @@ def _headers_cell(record: Shown) -> str:
 
 
 def as_cell(text: str) -> str:
-    """A text that no spreadsheet takes for a formula, and no terminal for a command."""
+    """Escape text so that spreadsheets do not run it as a formula, nor terminals as a control sequence."""
     text = UNSAFE.sub(lambda found: plain(found[0]), text)
     return f"'{text}" if text.startswith(FORMULA) else text
 

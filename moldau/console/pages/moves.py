@@ -1,4 +1,4 @@
-"""Partitions that move between brokers: what is under way, a plan that shows what it copies, and its beginning."""
+"""The reassignment page: reassignments in progress, and planning, starting and cancelling them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from moldau.client.reassignments import (
     reassign,
     under_way,
 )
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.watching import Seen, seen
 from moldau.security.acl import Operation
 
@@ -25,7 +26,7 @@ SHOWN = 500
 
 
 def show(context: Context) -> Response:
-    """What moves now; below it a plan, if the address asks for one. Nothing is moved."""
+    """The reassignments in progress, and a plan if the query requests one. Nothing is changed."""
     found, _, _ = seen(context.login)
     moving, age_s, problem = context.login.snapshot("moves", under_way)
     moves: list[Move] = []
@@ -56,10 +57,10 @@ def _planned(context: Context, found: Seen, moving: list[Reassignment]) -> tuple
     """The moves, and how many bytes they copy. Raises CannotPlace, PageError."""
     wanted, text = context.query.get("topic", "").strip(), context.query.get("factor", "").strip()
     if text and not (text.isascii() and text.isdigit() and 0 < int(text[:9]) <= FACTOR_MAX):
-        raise PageError(f"{text[:40]!r} is no number of replicas.")
+        raise PageError(f"{text[:40]!r} is not a valid replication factor.")
     topics = [topic for topic in found.state.topics if not wanted or topic.name == wanted]
     if not topics:
-        raise PageError(f"Topic {wanted} is not there, or you may not see it.", 404)
+        raise PageError(f"Topic {wanted} does not exist, or you may not see it.", 404)
     without = set(context.lists.get("without", ()))
     racks = {each.id: each.rack or "" for each in found.state.brokers if str(each.id) not in without}
     now = {(topic.name, part.id): part.replicas for topic in found.state.topics for part in topic.partitions}
@@ -73,7 +74,7 @@ def _planned(context: Context, found: Seen, moving: list[Reassignment]) -> tuple
 
 
 def begin(context: Context) -> Response:
-    """Begin the plan that was shown."""
+    """Start the plan that was shown."""
     try:
         targets = decode_plan(context.form.get("plan", ""))
     except ValueError as error:
@@ -86,7 +87,7 @@ def begin(context: Context) -> Response:
 
 
 def cancel(context: Context) -> Response:
-    """Call off everything that is under way."""
+    """Cancel all reassignments in progress."""
     moving = under_way(context.login.connection)
     if moving:
         reassign(context.login.connection, {(each.topic, each.partition): None for each in moving})

@@ -1,4 +1,4 @@
-"""The first page: what is wrong, who is behind, and what goes on."""
+"""The overview page: health findings, consumer lag and topic activity."""
 
 from __future__ import annotations
 
@@ -55,11 +55,11 @@ def _registry_problem(context: Context) -> str:
     except RegistryUnreachable as error:
         return str(error)
     except MoldauError:
-        return ""  # it answers, and this user may not ask
+        return ""  # it is reachable, but this user is not authorized
 
 
 def show_chart(context: Context) -> Response:
-    """Records written in a second, over the last day."""
+    """Records produced per second, over the last day."""
     points = list(watch_of(context.login).rate.points())
     return JSONResponse(
         {"times": [round(time) for time, _ in points], "values": [[round(rate, 2) for _, rate in points]]}

@@ -1,4 +1,4 @@
-"""Writing to a topic from the browser: a new record, one that was edited, and one that is sent again as it is."""
+"""A topic's produce tab: produce a new or edited record, or resend one unchanged."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from moldau.client.wire_topics import TopicInfo
 from moldau.client.wire_topics import topic as topic_info
 from moldau.console import producing
 from moldau.console.encoding import encode
-from moldau.console.failures import describe
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError, describe
+from moldau.console.page import Context, Page, get, post
 from moldau.console.pages.messages import MASKED
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topic import find, topic_page
@@ -32,7 +32,7 @@ FORMS = (
 
 
 def show(context: Context) -> Response:
-    """The form: empty, or with the record that the address names."""
+    """The form: empty, or filled with the record that the query selects."""
     topic, _, _, _ = find(context)
     key, value, headers = Field(producing.NONE, ""), Field(producing.TEXT, ""), ""
     if "offset" in context.query:
@@ -65,7 +65,7 @@ def _form(
 
 
 def _field(content: Content) -> Field:
-    """What gives the content again; of what a serializer wrote, its JSON with the schema's id."""
+    """A form field that reproduces the content. Schema-encoded data becomes JSON with the schema's id."""
     # The form writes the id before the data, so it cannot reproduce a record that has the id in a header.
     framed = frame(content.raw or b"")
     if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
@@ -75,7 +75,7 @@ def _field(content: Content) -> Field:
 
 
 def _usual(context: Context, subject: str, usual: Field) -> Field:
-    """Topics whose subject is in the registry are written with its latest schema."""
+    """Preselect the topic's subject if the registry has it."""
     with suppress(MoldauError):
         if subject in subjects(context).value.subjects:
             return Field(producing.SCHEMA, "", subject)
@@ -95,7 +95,7 @@ def _bytes(content: Content) -> bytes | None:
 
 
 def produce(context: Context) -> Response:
-    """Write the form's record. What is wrong is said above the form, which keeps what was typed."""
+    """Produce the form's record. After an error, the form is shown again with its input."""
     topic, _, _, _ = find(context)
     form = context.form
     key, value = (
@@ -131,11 +131,11 @@ def _data(context: Context, name: str, field: Field) -> bytes | None:
 
 
 def resend(context: Context) -> Response:
-    """The very bytes of a record, into the same topic or another."""
+    """Produce a record's exact bytes to the same topic or another."""
     record = _given(context, context.params["topic"])
     topic = context.form.get("to", "").strip() or record.topic
     with context.login.brokers() as brokers:
-        topic_info(brokers, topic)  # producers would make a new one
+        topic_info(brokers, topic)  # fail here: a producer would auto-create a missing topic
     headers = [(name, _bytes(content)) for name, content in record.headers]
     sent = producing.send(context.login.connection, topic, _bytes(record.key), _bytes(record.value), headers)
     return _done(context, topic, sent)

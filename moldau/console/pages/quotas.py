@@ -1,4 +1,4 @@
-"""How much clients may use: the quotas, new ones, and taking them back."""
+"""The quota page: list, set and delete client quotas."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from starlette.responses import Response
 
 from moldau.client.cluster_state import may
 from moldau.client.quotas import alter_quotas, quotas
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged
 from moldau.console.watching import seen
 from moldau.security.acl import Operation
@@ -52,25 +53,23 @@ def _entity(context: Context) -> dict[str, str | None]:
     given = {kind: context.form.get(kind, "").strip() for kind in KINDS}
     entity = {kind: None if name == DEFAULT else name for kind, name in given.items() if name}
     if not entity:
-        raise PageError(f"Whom is it for? Name a user, a client id or an address; {DEFAULT} is everybody else.")
+        raise PageError(f"Enter a user, a client id or an IP address; {DEFAULT} applies to all others.")
     return entity
 
 
 def change(context: Context) -> Response:
-    """Set one."""
     key, text = context.form.get("key", ""), context.form.get("value", "").strip()
     try:
         value = float(text)
     except ValueError:
         value = math.nan
     if not math.isfinite(value) or value <= 0:
-        raise PageError(f"{text[:40]!r} is no number above 0.")
+        raise PageError(f"{text[:40]!r} is not a number above 0.")
     alter_quotas(context.login.connection, _entity(context), {key: value})
     return context.done("The quota was saved.", context.url("quotas"))
 
 
 def delete(context: Context) -> Response:
-    """Take one back."""
     alter_quotas(context.login.connection, _entity(context), {context.form.get("key", ""): None})
     return context.done("The quota was deleted.", context.url("quotas"))
 

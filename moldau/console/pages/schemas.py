@@ -1,4 +1,4 @@
-"""Schemas: subjects, versions and their differences, compatibility, new versions. The registry decides who may."""
+"""The schema pages: subjects, versions, diffs, compatibility and registration. The registry authorizes requests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from starlette.responses import Response
 from moldau.client.config import Connection
 from moldau.console.cache import Timed
 from moldau.console.differences import differences, pretty
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.services import registry
 from moldau.console.tables import arranged
 from moldau.registry.client import Reference, Registered, RegistryClient, RegistryRefused
@@ -29,7 +30,7 @@ LEVELS = (
 
 
 class _All(NamedTuple):
-    """What the list shows."""
+    """The subjects, and the global compatibility level."""
 
     subjects: list[str]
     level: str | None
@@ -51,8 +52,8 @@ def show(context: Context) -> Response:
         return context.page(
             "absent.html",
             title="Schemas",
-            missing="This console knows no schema registry.",
-            step="Start it with its address:",
+            missing="No schema registry is configured.",
+            step="Start the console with its address:",
             example="--registry http://localhost:8081",
         )
     found, age_s, problem = subjects(context)
@@ -71,13 +72,13 @@ def show(context: Context) -> Response:
 
 
 def show_one(context: Context) -> Response:
-    """A version of a subject, alone or beside another one."""
+    """One version of a subject, or its diff with another."""
     with registry(context) as client:
         return _subject(context, client, context.query.get("subject", ""))
 
 
 def _subject(context: Context, client: RegistryClient, subject: str, **more: Any) -> Response:
-    """`more` goes before what the template gets else."""
+    """`more` overrides template values."""
     versions = client.versions(subject)
     version = _version(context.query.get("version", ""), versions)
     other = context.query.get("with", "")
@@ -105,7 +106,7 @@ def _version(text: str, versions: Sequence[int]) -> int:
     if not text:
         return versions[-1]
     if not (text.isascii() and text.isdigit() and len(text) < 10):
-        raise PageError(f"{text[:40]!r} is no version.")
+        raise PageError(f"{text[:40]!r} is not a version.")
     return int(text)
 
 
@@ -121,7 +122,7 @@ def _given(context: Context) -> tuple[str, str, str, list[Reference]]:
     if not subject or not text.strip():
         raise PageError("A subject and a schema are needed.")
     if kind not in KINDS:
-        raise PageError(f"{kind[:40]!r} is no kind of schema.")
+        raise PageError(f"{kind[:40]!r} is not a schema type.")
     references = []
     for line in form.get("references", "").splitlines():
         match line.split():
@@ -133,7 +134,7 @@ def _given(context: Context) -> tuple[str, str, str, list[Reference]]:
 
 
 def register(context: Context) -> Response:
-    """Check a schema, or make it a new version: the button says which."""
+    """Check or register a schema, depending on the button."""
     subject, text, kind, references = _given(context)
     with registry(context) as client:
         try:
@@ -159,10 +160,10 @@ def _is_known(client: RegistryClient, subject: str) -> bool:
 
 
 def set_level(context: Context) -> Response:
-    """The level of a subject, or of all that have none."""
+    """Set the compatibility level of a subject, or the global one."""
     subject, level = context.form.get("subject", ""), context.form.get("level", "")
     if level not in LEVELS and (level or not subject):
-        raise PageError(f"{level[:40]!r} is no level.")
+        raise PageError(f"{level[:40]!r} is not a compatibility level.")
     with registry(context) as client:
         client.set_level(level or None, subject or None)
     where = context.url("schemas", "show", subject=subject) if subject else context.url("schemas")
@@ -180,7 +181,7 @@ def delete(context: Context) -> Response:
 
 
 def references_text(schema: Registered) -> str:
-    """References as the form takes them."""
+    """References as the text of a form field."""
     return "\n".join(f"{each.name} {each.subject} {each.version}" for each in schema.references)
 
 

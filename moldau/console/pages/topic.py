@@ -16,18 +16,18 @@ COLUMNS = ("id", "leader", "start", "end", "records")
 
 
 def find(context: Context) -> tuple[TopicInfo, Survey, float, str]:
-    """The topic that the address names. Raises NotFound."""
+    """The topic that the path selects. Raises NotFound."""
     name = context.params["topic"]
     found, age_s, problem = context.login.survey("topics", survey)
-    if name not in found.topics:  # it may be newer than the list
+    if name not in found.topics:  # it may be newer than the cached list
         context.login.forget()
         found, age_s, problem = context.login.survey("topics", survey)
     if name not in found.topics:
-        raise NotFound(f"Topic {name} is not there, or you may not see it.")
+        raise NotFound(f"Topic {name} does not exist, or you may not see it.")
     return found.topics[name], found, age_s, problem
 
 
-# key, title, the rest of the address, and what a user has to be allowed
+# key, title, path suffix, and the operation that the user must be allowed
 TABS = (
     ("messages", "Messages", "", "READ"),
     ("produce", "Produce", "produce", "WRITE"),
@@ -38,7 +38,7 @@ TABS = (
 
 
 def topic_page(context: Context, template: str, tab: str, *, topic: TopicInfo, **values: Any) -> Response:
-    """A tab of a topic: `values` beside what all tabs have."""
+    """Render a topic's tab, adding the values that all tabs share."""
     tabs = [
         (key, title, context.url("topics", topic.name, *filter(None, [path])))
         for key, title, path, needed in TABS

@@ -1,11 +1,12 @@
-"""A topic's settings: what was set and what is default; a change shows its difference first. Also what ends a topic."""
+"""A topic's settings tab, with a review step for changes; also adding partitions and deleting the topic."""
 
 from __future__ import annotations
 
 from starlette.responses import Response
 
 from moldau.client.wire_topics import Setting, add_partitions, alter_settings, delete_topic, settings
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.pages.topic import find, topic_page
 from moldau.console.topic_reading import whole
 
@@ -30,7 +31,7 @@ def _settings(context: Context, name: str) -> list[Setting]:
 
 
 def review(context: Context) -> Response:
-    """The difference that a form would make, and a button that makes it."""
+    """Validate the form's changes and show them for confirmation."""
     topic, _, _, _ = find(context)
     setting, removing = _changes(context, _settings(context, topic.name))
     if not setting and not removing:
@@ -49,7 +50,7 @@ def review(context: Context) -> Response:
 
 
 def change(context: Context) -> Response:
-    """Make it."""
+    """Apply the reviewed changes."""
     name = context.params["topic"]
     setting = {key[len(PREFIX) :]: value for key, value in context.form.items() if key.startswith(PREFIX)}
     removing = list(context.lists.get("unset", ()))
@@ -62,7 +63,7 @@ def change(context: Context) -> Response:
 
 
 def _changes(context: Context, found: list[Setting]) -> tuple[dict[str, str], list[str]]:
-    """What of a form differs from the topic. An empty field takes a setting back to its default."""
+    """The configs to set and to remove. An empty field resets a config to its default."""
     setting: dict[str, str] = {}
     removing: list[str] = []
     for each in found:
@@ -77,7 +78,7 @@ def _changes(context: Context, found: list[Setting]) -> tuple[dict[str, str], li
 
 
 def grow(context: Context) -> Response:
-    """More partitions."""
+    """Add partitions."""
     name, total = context.params["topic"], whole(context.form, "total", 0, 100_000)
     with context.login.brokers() as brokers:
         add_partitions(brokers, name, total)
@@ -85,7 +86,7 @@ def grow(context: Context) -> Response:
 
 
 def delete(context: Context) -> Response:
-    """The end of a topic: its name has to be typed."""
+    """Delete a topic. The user must type its name."""
     name = context.params["topic"]
     if context.form.get("name", "").strip() != name:
         raise PageError(f"Nothing was deleted: type the topic's name, {name}, to delete it.")

@@ -19,7 +19,8 @@ from moldau.client.wire_topics import (
     offsets,
     sizes,
 )
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.properties import parse_properties
@@ -29,22 +30,22 @@ COLUMNS = ("name", "partitions", "replicas", "records", "bytes")
 
 
 class Survey(NamedTuple):
-    """All topics of a cluster as one login sees them. `bytes` is None for who may not see log directories."""
+    """All topics that one login can see. `bytes` is None if it may not describe log directories."""
 
     topics: dict[str, TopicInfo]
     starts: dict[Key, int]
     ends: dict[Key, int]
     bytes: dict[str, int] | None
-    may: frozenset[str]  # with the cluster itself
+    may: frozenset[str]  # the allowed operations on the cluster
 
     def records(self, topic: TopicInfo) -> int | None:
-        """About how many there are: compaction and transactions leave gaps."""
+        """An estimate of the record count: compaction and transactions leave gaps in the offsets."""
         known = [self.ends[key] - self.starts[key] for key in topic.keys if key in self.ends and key in self.starts]
         return sum(known) if known or not topic.partitions else None
 
 
 def survey(brokers: Brokers) -> Survey:
-    """A few requests for the whole cluster."""
+    """Load all topics with a few requests."""
     topics = all_topics(brokers)
     starts, ends = offsets(brokers, topics.values(), EARLIEST), offsets(brokers, topics.values(), LATEST)
     of_topics: dict[str, int] | None = {}
@@ -100,7 +101,7 @@ def create(context: Context) -> Response:
 
 
 def _configs(form: Mapping[str, str]) -> dict[str, str]:
-    """Settings of a new topic, those that are not the broker's defaults. Raises PageError."""
+    """The config overrides of a new topic. Raises PageError."""
     configs = {"cleanup.policy": form.get("cleanup", ""), "retention.ms": _retention(form.get("retention", "").strip())}
     try:
         configs.update(parse_properties(form.get("more", "")))
@@ -115,7 +116,7 @@ def _retention(text: str) -> str:
         return text
     number, unit = text.rstrip("dhmins "), text.lstrip("0123456789 ")
     if not (number.isascii() and number.isdigit() and unit in _UNITS):
-        raise PageError(f"Retention: {text[:40]!r} is no time such as 7 d, 12 h or 30 min; -1 is for ever.")
+        raise PageError(f"Retention: {text[:40]!r} is not a duration such as 7 d, 12 h or 30 min; -1 is unlimited.")
     return str(int(number[:15]) * _UNITS[unit])
 
 
@@ -125,7 +126,7 @@ def _count(context: Context, field: str) -> int:
     if not text:
         return -1
     if not (text.isascii() and text.isdigit() and 0 < int(text) <= 100_000):
-        raise PageError(f"{field}: {text[:40]!r} is no number from 1 to 100000")
+        raise PageError(f"{field}: {text[:40]!r} is not a number from 1 to 100000")
     return int(text)
 
 

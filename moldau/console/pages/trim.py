@@ -1,4 +1,4 @@
-"""Deleting a topic's oldest records, or all of them, while the topic stays."""
+"""Deletes a topic's oldest records, or all of them, and keeps the topic."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from starlette.responses import Response
 
 from moldau.client.wire_admin import delete_records
 from moldau.client.wire_topics import EARLIEST, LATEST, Key, TopicInfo, offsets, settings
-from moldau.console.page import Context, Page, PageError, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, post
 from moldau.console.pages.topic import find, topic_page
 from moldau.console.topic_reading import whole
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -17,7 +18,7 @@ MAYBE_EVENTS = "You may not read this topic's settings, so it may be an event to
 
 
 def trim(context: Context) -> Response:
-    """Delete what is before an offset; without one everything there is now."""
+    """Delete the records before an offset, or all current records."""
     topic, _, _, _ = find(context)
     chosen = _chosen(context, topic)
     starts, ends = _offsets(context, topic, EARLIEST), _offsets(context, topic, LATEST)

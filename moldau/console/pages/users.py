@@ -1,4 +1,4 @@
-"""Users who log in by SCRAM: who there is, new ones, new passwords."""
+"""The user page: list, create and delete SCRAM users, and change passwords."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from starlette.responses import Response
 
 from moldau.client.cluster_state import may
 from moldau.client.users import delete_user, set_password, users
-from moldau.console.page import Context, Page, PageError, get, post
+from moldau.console.failures import PageError
+from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged
 from moldau.console.watching import seen
 from moldau.security.acl import Operation
@@ -35,7 +36,7 @@ def show(context: Context) -> Response:
 
 
 def change(context: Context) -> Response:
-    """A new user, or a new password for one. Without a password one is made, and shown once."""
+    """Create a user or change a password. An empty password is generated and shown once."""
     name, password = context.form.get("name", "").strip(), context.form.get("password", "")
     mechanism = MECHANISMS.get(context.form.get("mechanism", ""))
     if not name:
@@ -51,7 +52,7 @@ def change(context: Context) -> Response:
 
 
 def delete(context: Context) -> Response:
-    """Take all passwords of a user away."""
+    """Delete all SCRAM credentials of a user."""
     name = context.form.get("name", "")
     (user,) = users(context.login.connection, [name])
     delete_user(context.login.connection, name, [MECHANISMS[each] for each in user.mechanisms])

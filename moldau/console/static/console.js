@@ -1,4 +1,4 @@
-// What the pages need beside htmx: keeping tables fresh, filters that act while one types, dialogues, the look, keys.
+// Page behaviour beyond htmx: table refresh, filtering while typing, dialogs, the theme and keyboard shortcuts.
 // The streams of records are in messages.js.
 (() => {
   "use strict";
@@ -17,7 +17,7 @@
   setInterval(refresh, 500);
   document.addEventListener("visibilitychange", refresh);
 
-  // On a phone the navigation is wider than the window: the place where one is has to be seen.
+  // On a phone the navigation is wider than the window: scroll the current entry into view.
   for (const here of document.querySelectorAll("nav [aria-current]")) {
     const row = here.parentElement;
     row.scrollLeft = here.offsetLeft - (row.clientWidth - here.clientWidth) / 2;

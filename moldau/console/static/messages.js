@@ -23,7 +23,7 @@
   const stop = state.querySelector("[data-stop]");
   const again = state.querySelector("[data-again]");
   const more = document.querySelector("[data-more]");
-  const shown = new Set(); // a search that goes on may find records again
+  const shown = new Set(); // a continued search may find records again
   const live = state.dataset.from === "live";
   const number = (value) => value.toLocaleString("en").replaceAll(",", "\u202f");
   let source = null;

@@ -1,4 +1,4 @@
-// Runs before the page is painted: the look that was chosen here, else the system's.
+// Runs before the page is painted: applies the chosen theme, or the system's.
 (() => {
   const chosen = localStorage.getItem("moldau-theme");
   if (chosen === "light" || chosen === "dark") document.documentElement.dataset.theme = chosen;

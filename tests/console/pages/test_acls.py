@@ -20,7 +20,7 @@ def test_may_somebody_do_something_and_by_which_rule(full: Full) -> None:
     assert "deny User:carol read on topic prefixed sal from 10.0.0.1" in full.web.get(f"{ASKED}read&host=10.0.0.1").text
     entry = "allow User:carol read on topic sales"
     assert f"Deleted: {entry}" in full.web.post("/acls/delete", {"entry": entry}).text
-    assert "gone already" in full.web.post("/acls/delete", {"entry": entry}).text
+    assert "already deleted" in full.web.post("/acls/delete", {"entry": entry}).text
 
 
 def test_what_is_no_entry(full: Full) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from moldau.client.connect_rest import ConnectClient
 from moldau.console.masking import read
+from moldau.console.pages.connectors import subscribed
 from moldau.console.site import Options
 from tests.console.pages.conftest import Full
 from tests.support.connect_rig import until
@@ -46,7 +47,7 @@ def test_a_stopped_connector_can_begin_anew(full: Full) -> None:
 
     assert full.web.post("/connectors/act", {"connector": "reader", "action": "reset"}).status == 400
     assert "Reset offsets" in act("stop")
-    assert "reader begins anew when it is resumed." in act("reset")
+    assert "reader starts from the beginning when it is resumed." in act("reset")
     assert "was resumed" in act("resume")
     client = ConnectClient(full.around.connect)
     until(lambda: any(task.state == "RUNNING" for task in client.connector("reader").tasks))
@@ -58,7 +59,7 @@ def test_a_new_connector_from_a_form(full: Full) -> None:
     assert 'name="set.file"' in form.source
     given = {"connector": "", "set.connector.class": "FileStreamSource", "set.name": "new", "set.topic": "lines"}
     refused = full.web.post("/connectors/edit", given)
-    assert "Nothing was changed: 1 setting is not right." in refused.text
+    assert "Nothing was changed: 1 setting is invalid." in refused.text
     assert 'value="lines"' in refused.source
     made = full.web.post("/connectors/edit", {**given, "set.file": str(full.around.lines)})
     assert "new was saved." in made.text
@@ -87,3 +88,10 @@ def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: 
 def test_a_sink_that_failed_before_its_first_commit(full: Full) -> None:
     until(lambda: "State failed" in full.web.get("/connectors/show?connector=broken").text)
     assert re.search(r"Lag 3\s00\d", full.web.get("/connectors/show?connector=broken").text)
+
+
+def test_a_sink_subscribes_by_name_or_by_pattern() -> None:
+    topics = ["a", "ab", "b"]
+    assert subscribed({"topics": "a, b, gone"}, topics) == ["a", "b"]
+    assert subscribed({"topics.regex": "a.+"}, topics) == ["ab"]
+    assert subscribed({"topics.regex": "("}, topics) == []

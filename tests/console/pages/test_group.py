@@ -60,13 +60,13 @@ def test_a_reset_writes_what_it_showed(full: Full, group: str, asked: str, new: 
 @pytest.mark.parametrize(
     ("asked", "why"),
     [
-        ("to=offset&value=many", "an offset is a number"),
+        ("to=offset&value=many", "an offset is a non-negative number"),
         ("to=ago&value=long", "a duration looks like"),
         ("to=time&value=never", "a time looks like"),
-        ("to=earliest&topics=nothing", "Topic nothing is not there"),
-        ("to=earliest&topics=orders:9", "Partition orders-9 is not there"),
+        ("to=earliest&topics=nothing", "Topic nothing does not exist"),
+        ("to=earliest&topics=orders:9", "Partition orders-9 does not exist"),
         ("to=each&value=x", "line 1 is not TOPIC,PARTITION,OFFSET"),
-        ("to=sideways", "no way to reset"),
+        ("to=sideways", "is not a reset strategy"),
     ],
 )
 def test_what_cannot_be_meant(full: Full, group: str, asked: str, why: str) -> None:

@@ -15,5 +15,5 @@ def test_the_furthest_behind_first(full: Full) -> None:
 
 def test_filters(full: Full) -> None:
     assert "billing" in full.web.get("/groups?q=BILL&state=empty").text
-    assert "No group is like this." in full.web.get("/groups?q=not-one").text
-    assert "No group is like this." in full.web.get("/groups?state=stable&q=billing").text
+    assert "No group matches." in full.web.get("/groups?q=not-one").text
+    assert "No group matches." in full.web.get("/groups?state=stable&q=billing").text

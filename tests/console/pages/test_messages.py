@@ -96,7 +96,7 @@ def test_masked_fields_are_on_no_page(masked: Web) -> None:
     ]
     assert not any("ann@x" in page or "SUM" in page for page in everywhere)
     assert '"matched":0' in everywhere[1]
-    assert "Whoever may READ the topic sees everything" in masked.get("/topics/filled").text
+    assert "A user with READ on the topic sees everything" in masked.get("/topics/filled").text
 
 
 def test_masked_records_cannot_be_sent_again(masked: Web) -> None:

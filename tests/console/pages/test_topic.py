@@ -13,4 +13,4 @@ def test_partitions_with_leaders_and_offsets(web: Web) -> None:
 
 def test_a_topic_that_is_not_there(web: Web) -> None:
     page = web.get("/topics/nowhere")
-    assert (page.status, "Topic nowhere is not there" in page.text) == (404, True)
+    assert (page.status, "Topic nowhere does not exist" in page.text) == (404, True)

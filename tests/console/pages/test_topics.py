@@ -23,7 +23,7 @@ def test_the_brokers_refusal_is_shown(web: Web) -> None:
 
 def test_a_number_that_is_none(web: Web) -> None:
     refused = web.post("/topics", {"name": "x", "partitions": "many", "replicas": ""})
-    assert (refused.status, "partitions: 'many' is no number" in refused.text) == (400, True)
+    assert (refused.status, "partitions: 'many' is not a number" in refused.text) == (400, True)
     assert web.post("/topics", {"name": " "}).status == 400
 
 
