@@ -24,8 +24,7 @@ from views import VIEW
 from views import orders as table
 
 from moldau import Broker
-from moldau.client.errors import Unreachable
-from moldau.eventstore import Store
+from moldau.eventstore import Store, Unreachable
 
 COMMANDS = {"": Place, "payments": Pay, "cancellation": Cancel}
 

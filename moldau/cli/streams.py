@@ -47,7 +47,7 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
 
     connection = connected(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
-    run_app(app, connection, http, once=once)
+    run_app(app.plan(), app.attach, connection, http, once=once)
     return Exit.OK
 
 

@@ -1,10 +1,11 @@
-"""Event sourcing on a Kafka topic: streams of events with versions, the states they make, views in SQL.
+"""Event sourcing on a Kafka topic: versioned event streams, aggregate state, and SQL views.
 
-All that is public stands in `__all__`; `docs/eventstore.md` shows it whole.
+The public API is `__all__`; see `docs/eventstore.md`.
 """
 
 from __future__ import annotations
 
+from moldau.client.errors import Unreachable
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, EventsDeleted, InvalidEvent, StoreError, UnknownEvent
 from moldau.eventstore.memory import MemoryLog
@@ -27,4 +28,5 @@ __all__ = [
     "Store",
     "StoreError",
     "UnknownEvent",
+    "Unreachable",
 ]

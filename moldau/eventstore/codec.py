@@ -1,7 +1,4 @@
-"""Events as people write them, and as they are stored: msgspec structs with a tag, and their JSON.
-
-Lives here: the names of types, decoding, and what is done with events of types that are no more (`upcast`).
-"""
+"""Converts events (tagged msgspec structs) to and from their stored JSON, and upcasts retired event types."""
 
 from __future__ import annotations
 
@@ -25,22 +22,22 @@ _UNREADABLE = (msgspec.MsgspecError, UnicodeError, RecursionError)
 
 
 class Codec:
-    """The events of one store. `upcast`: by the name of an old type, what makes one of today's events of its fields."""
+    """The event types of one store. `upcast` maps a retired type's name to a function that converts its fields."""
 
     def __init__(self, events: Iterable[type[msgspec.Struct]], upcast: Mapping[str, Upcast]) -> None:
-        """Raises TypeError, ValueError for types that cannot be told apart."""
+        """Raises TypeError or ValueError unless each type has a unique tag."""
         self._names: dict[type, str] = {}
         types = tuple(events)
         if not types:
-            raise ValueError("events: name the types of this store's events")
+            raise ValueError("events: at least one event type is required")
         for each in types:
             name = _tag_of(each)
             if name in self._names.values():
                 raise ValueError(f"events: two types have the tag {name!r}")
             if name in upcast:
                 raise ValueError(
-                    f"upcast: {name!r} is the tag of {each.__name__} too. Give the new form a tag of its own, "
-                    "so that old events can be told from new ones"
+                    f"upcast: {name!r} is the tag of {each.__name__} too. Give the new type its own tag, "
+                    "so that old events can be distinguished from new ones"
                 )
             self._names[each] = name
         self._tag_field = types[0].__struct_config__.tag_field or "type"
@@ -50,7 +47,7 @@ class Codec:
         self._upcast = dict(upcast)
         for name, function in self._upcast.items():
             require_sync(function, f"the upcaster of {name!r}")
-        union: Any = Union[types]  # noqa: UP007 - made at run time
+        union: Any = Union[types]  # noqa: UP007 - built at run time
         self._one = msgspec.json.Decoder(union)
         self._many = msgspec.json.Decoder(list[union])
         self._encode = msgspec.json.Encoder().encode
@@ -63,7 +60,7 @@ class Codec:
         """The stored form of an event, and the event that readers will get from it. Raises as `encode`."""
         name = self._names.get(type(event))
         if name is None:
-            raise TypeError(f"{type(event).__name__} is not among the events of this store")
+            raise TypeError(f"{type(event).__name__} is not an event type of this store: add it to `events`")
         try:
             data = self._encode(event)
             decoded = self._one.decode(data)
@@ -106,9 +103,9 @@ class Codec:
         return sync_result(upcast(fields), f"the upcaster of {stored.type!r}")
 
     def decode_all(self, data: Sequence[bytes]) -> list[Any] | None:
-        """Many events at once, much faster; None if that cannot be: then they are decoded one by one.
+        """Decode many events in one call, which is much faster. Returns None on failure: decode them one by one then.
 
-        A piece of `data` may be several, with commas between them.
+        An item of `data` may hold several comma-separated events.
         """
         try:
             found: list[Any] = self._many.decode(b"[" + b",".join(data) + b"]")
@@ -122,7 +119,7 @@ class Codec:
         )
         if stored.type not in self._known:
             return f"{where} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
-        return f"{where} does not fit its type {stored.type!r}: {why}"
+        return f"{where} does not match its type {stored.type!r}: {why}"
 
 
 def check_depth(data: bytes) -> None:
@@ -141,8 +138,8 @@ def _has_non_finite(value: Any) -> bool:
 
 def _tag_of(event: type[msgspec.Struct]) -> str:
     if not (isinstance(event, type) and issubclass(event, msgspec.Struct)):
-        raise TypeError(f"events: {event!r} is no msgspec.Struct")
+        raise TypeError(f"events: {event!r} is not a msgspec.Struct")
     tag = event.__struct_config__.tag
     if not isinstance(tag, str):
-        raise TypeError(f"events: {event.__name__} needs a name to be stored by: {event.__name__}(Struct, tag='...')")
+        raise TypeError(f"events: {event.__name__} needs a tag to be stored under: {event.__name__}(Struct, tag='...')")
     return tag

@@ -1,4 +1,4 @@
-"""How a stream's events make its state, and how a command is decided on it. Pure functions of the user's."""
+"""The decider pattern: the user's pure functions that decide commands and fold events into state."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ S = TypeVar("S")  # a state
 C = TypeVar("C")  # a command
 
 
-@dataclass(frozen=True)  # with slots, Python 3.11 could not make a Decider[Command, State](...)
+@dataclass(frozen=True)  # no slots: Python 3.11 could not instantiate Decider[Command, State](...)
 class Decider(Generic[C, S]):
-    """`initial()` is the state of a stream without events.
+    """`initial()` returns the state of an empty stream.
 
-    `decide(command, state)` gives the events that the command leads to, none perhaps, or raises what the caller of
-    `Store.handle` is to see. `evolve(state, event)` gives the state after an event.
+    `decide(command, state)` returns zero or more events, or raises an error for the caller of `Store.handle`.
+    `evolve(state, event)` returns the state after an event.
     """
 
     initial: Callable[[], S]

@@ -1,4 +1,4 @@
-"""What can go wrong with a store, for who uses it."""
+"""The exceptions of the event store."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from moldau.core.base.errors import MoldauError
 
 
 class StoreError(MoldauError):
-    """The topic cannot be an event store, or an event cannot be used. The text says which, and what to do."""
+    """The topic cannot be used as an event store, or an event is unusable."""
 
 
 class Conflict(StoreError):
-    """The stream is at another version than was expected: somebody else wrote to it. Nothing was appended."""
+    """The stream is not at the expected version, because another writer appended first. Nothing was appended."""
 
     def __init__(self, stream: str, expected: int, actual: int) -> None:
         super().__init__(f"stream {stream!r} is at version {actual}, not {expected}")
@@ -28,4 +28,4 @@ class InvalidEvent(StoreError):
 
 
 class UnknownEvent(StoreError):
-    """An event that the store's `events` and `upcast` do not describe; the text says where it lies."""
+    """An event that matches neither `events` nor `upcast`. The message gives its location."""

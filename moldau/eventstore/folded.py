@@ -1,7 +1,7 @@
-"""The states of the streams that were folded last, so that the next command needs only the events that came since.
+"""An LRU cache of stream states, so that the next command folds only the new events.
 
-Lives here: which states may be kept. `decide`, `evolve` and whoever loads a state may change it where it lies. So only
-values that nobody can change are kept, such as frozen structs of numbers and texts, and no large ones.
+`decide`, `evolve` and callers of `load` may mutate a state in place. So only small, immutable states are cached, such
+as frozen structs of numbers and strings.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ import msgspec
 
 from moldau.eventstore.decider import Decider
 
-MOST = 1000  # states
-LARGEST = 1000  # values in a state; a long text counts as several
+MOST = 1000
+LARGEST = 1000  # a long string counts as several values
 
 _TEXT = 64  # characters that count as one value
-# Themselves only: a subclass may have attributes.
+# Exact types only: a subclass may have mutable attributes.
 _ATOMS = frozenset({bool, int, float, Decimal, datetime, date, time, timedelta, UUID, type(None)})
 
 
 class Kept(NamedTuple):
-    """A state, the version that it is of, and where the log began then: a stream can be deleted and begin again."""
+    """A state, its version, and the log start offset at the time: a stream can be deleted and start again."""
 
     state: Any
     version: int
@@ -35,16 +35,14 @@ class Kept(NamedTuple):
 
 
 class Folded:
-    """See the module."""
-
     def __init__(self) -> None:
-        self._kept: dict[tuple[Decider[Any, Any], str], Kept] = {}  # what was used last stands last
+        self._kept: dict[tuple[Decider[Any, Any], str], Kept] = {}  # most recently used last
 
     def get(self, decider: Decider[Any, Any], stream: str, log_start: int) -> Kept | None:
-        """The newest state that was kept, if it is still one of this log."""
+        """The cached state, unless the log start offset has changed."""
         try:
             kept = self._kept.get((decider, stream))
-        except TypeError:  # functions that have no hash
+        except TypeError:  # unhashable functions
             return None
         return kept if kept is not None and kept.log_start == log_start else None
 
@@ -53,7 +51,7 @@ class Folded:
         self._kept[decider, stream] = self._kept.pop((decider, stream))
 
     def put(self, decider: Decider[Any, Any], stream: str, kept: Kept) -> None:
-        """Keep a state, if that can be."""
+        """Cache a state if it is immutable and small."""
         try:
             self._kept.pop((decider, stream), None)
         except TypeError:
@@ -66,7 +64,7 @@ class Folded:
 
 
 def is_constant(value: Any) -> bool:
-    """Whether nobody can change a value, and it is not large."""
+    """Whether a value is deeply immutable and small."""
     left, size = [value], 0
     while left:
         value = left.pop()
@@ -84,7 +82,7 @@ def is_constant(value: Any) -> bool:
 
 
 def _parts(value: Any) -> Iterable[Any] | None:
-    """What a value that cannot be changed consists of; None for another one."""
+    """The members of an immutable container; None for any other value."""
     if isinstance(value, tuple | frozenset):
         return None if hasattr(value, "__dict__") else value
     if isinstance(value, msgspec.Struct) and value.__struct_config__.frozen:

@@ -1,7 +1,7 @@
-"""Keeps a store's local index up with its log.
+"""Keeps a store's local index up to date with its log.
 
-Lives here: when something is fetched. Whoever reads a stream first needs what was acknowledged before: one fetch that
-begins after he asked. Many who ask at once share it.
+A reader must see every append that was acknowledged before its call, so it needs a fetch that starts after the call.
+Concurrent readers share that fetch.
 """
 
 from __future__ import annotations
@@ -12,14 +12,12 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.index import StreamIndex
 from moldau.eventstore.log import EventLog
 
-# How long a transaction of another client may hold up a reader.
+# How long another client's open transaction may block a reader.
 HELD_PAUSE_S = 0.02
 HELD_TRIES = 500
 
 
 class Follower:
-    """See the module."""
-
     def __init__(self, log: EventLog, index: StreamIndex) -> None:
         self._log = log
         self._index = index
@@ -29,7 +27,7 @@ class Follower:
         self._ended: list[tuple[int, Exception | None]] = [(0, None)] * log.partitions
 
     async def catch_up(self, partition: int) -> None:
-        """Have the index hold everything that was acknowledged before this call."""
+        """Index every append that was acknowledged before this call."""
         asked = self._begun[partition]
         async with self._locks[partition]:
             number, failure = self._ended[partition]
@@ -57,12 +55,12 @@ class Follower:
                 return
             if page.next_offset > position:
                 held = 0
-                await asyncio.sleep(0)  # a long way: others have their turn
+                await asyncio.sleep(0)  # let other tasks run during a long catch-up
                 continue
             held += 1
             if held > HELD_TRIES:
                 raise StoreError(
-                    f"another client's transaction is open in partition {partition} at offset {position}, and holds up "
-                    "what follows: `moldau txn list` shows it"
+                    f"another client's transaction is open in partition {partition} at offset {position}, and blocks "
+                    "later events: find it with `moldau txn list`"
                 )
             await asyncio.sleep(HELD_PAUSE_S)

@@ -1,13 +1,11 @@
-"""The local index of a store: where the events of each stream lie, and the events themselves, in an SQLite file.
+"""The local index of a store: an SQLite file with the events of each stream.
 
-It is made from the log and may be deleted at any time. It spares reading a whole partition for one stream. Without a
-path it is a temporary file that ends with its store; with one, several processes may share it.
+It avoids scanning a partition for one stream. It is derived from the log and may be deleted at any time. Without a path
+it is a temporary file; with one, several processes may share it.
 
     events       stream, version -> partition, offset, time, type, id, data
-    joined       stream -> the JSON of its events up to a version, as one text: what is read often costs one row
-    positions    partition -> the offset up to which the log is in here
-
-Lives here: this file. Who fills it is `following.py`'s.
+    joined       stream -> the concatenated JSON of its events up to a version, so a hot stream is read as one row
+    positions    partition -> the next offset to index
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.log import Page, Stored
 
 FORMAT = "2"
-CACHE_KIB = 32 << 10  # of memory at most: events of many streams are written in turn
+CACHE_KIB = 32 << 10  # writes to many streams are interleaved
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS about (name TEXT PRIMARY KEY, value TEXT);
@@ -30,16 +28,16 @@ CREATE TABLE IF NOT EXISTS events (
 );
 CREATE TABLE IF NOT EXISTS joined (stream TEXT PRIMARY KEY, version INTEGER, data BLOB);
 """
-# Ids are looked for among all events of a stream until one has more than this. An index of ids makes filling this file
-# take twice as long, and most streams are short.
+# Ids are found by scanning a stream until one has more events than this. An SQL index on ids doubles the time to fill
+# this file, and most streams are short.
 SHORT = 1000
-JOIN_FROM = 100  # events behind the joined ones, and a quarter of those, before they are joined anew
+JOIN_FROM = 100  # `joined` is rewritten after this many new events plus a quarter of those it holds
 
 _COLUMNS = "stream, version, partition, offset, time_ms, type, id, data"
 
 
 class StreamIndex:
-    """See the module. `identity`: of the log; an index of another one is emptied."""
+    """`identity` is the log's. An index that was built from another log is emptied."""
 
     def __init__(self, path: str, identity: str) -> None:
         self._database = sqlite3.connect(path, isolation_level=None, timeout=10)
@@ -59,18 +57,18 @@ class StreamIndex:
         run("COMMIT")
 
     def position(self, partition: int) -> int:
-        """The offset from which on the log is not in here."""
+        """The next offset to index."""
         return self._known(partition)[0]
 
     def start(self, partition: int) -> int:
-        """Where the log begins: older events are gone."""
+        """The log start offset."""
         return self._known(partition)[1]
 
     def add(self, partition: int, page: Page) -> None:
-        """Take a page that was fetched at `position`. Another process may have taken it meanwhile."""
+        """Index a page that was fetched at `position`. Another process may have indexed it meanwhile."""
         run = self._database.execute
         if self._known(partition) == (page.next_offset, page.start_offset):
-            return  # most often: who reads a stream asks for what is new
+            return  # the common case: a reader's fetch found nothing new
         run("BEGIN IMMEDIATE")
         try:
             known, start = self._known(partition)
@@ -87,7 +85,7 @@ class StreamIndex:
         run("COMMIT")
 
     def _known(self, partition: int) -> tuple[int, int]:
-        """Up to where a partition is in here, and where its log began then. Raises StoreError."""
+        """The next offset to index and the log start offset. Raises StoreError."""
         identity, next_offset, start_offset = self._database.execute(
             "SELECT value, next_offset, start_offset FROM about LEFT JOIN positions ON partition = ? "
             "WHERE name = 'identity'",
@@ -111,15 +109,15 @@ class StreamIndex:
         return row[0] or 0
 
     def data(self, stream: str, after: int = 0) -> tuple[list[bytes], int]:
-        """The events of a stream behind version `after` as their JSON, in order, and its version.
+        """The JSON of a stream's events after version `after`, in order, and the stream's version.
 
-        A piece may be many, with commas between.
+        An item may hold several comma-separated events.
         """
         run = self._database.execute
         if after:
             query = "SELECT version, data FROM events WHERE stream = ? AND version > ? ORDER BY version"
-            behind = run(query, (stream, after)).fetchall()
-            return [data for _, data in behind], behind[-1][0] if behind else after
+            rows = run(query, (stream, after)).fetchall()
+            return [data for _, data in rows], rows[-1][0] if rows else after
         row = run("SELECT version, data FROM joined WHERE stream = ?", (stream,)).fetchone()
         known, pieces = (0, []) if row is None else (row[0], [row[1]])
         found = run(

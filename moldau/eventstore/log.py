@@ -1,7 +1,4 @@
-"""What a store needs of the log it writes to: the seam between the store and a topic, or the memory of a test.
-
-Lives here: that protocol, and the forms in which events pass it. Events are bytes here; what they mean is `codec.py`'s.
-"""
+"""The log interface that a store uses, implemented by a topic and by memory. Events are opaque bytes here."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ class Payload(NamedTuple):
 
 
 class Stored(NamedTuple):
-    """An event as the log has it. `id` is that of its append, or empty."""
+    """An event in the log. `id` is the id of its append, or empty."""
 
     stream: str
     version: int
@@ -30,10 +27,10 @@ class Stored(NamedTuple):
 
 
 class Page(NamedTuple):
-    """Events that follow each other in a partition; `next_offset` is where to go on.
+    """Consecutive events of a partition. `next_offset` is the next offset to fetch.
 
-    `end_offset`: behind all that is acknowledged; an open transaction may hold up what follows it. `start_offset`:
-    older ones are gone.
+    `end_offset` is past every acknowledged append; an open transaction may block the events before it. `start_offset`
+    is the log start offset.
     """
 
     events: Sequence[Stored]
@@ -44,30 +41,30 @@ class Page(NamedTuple):
 
 
 class EventLog(Protocol):
-    """A log with a version per stream. Open before anything else is asked."""
+    """A log with a version per stream. Call `open` first."""
 
     partitions: int
-    identity: str  # another one when the topic was deleted and made again
+    identity: str  # changes when the topic is recreated
 
     async def open(self) -> None:
-        """Make the log if it is not there. Raises StoreError if it cannot hold events."""
+        """Create the log if it does not exist. Raises StoreError if it cannot hold events."""
 
     async def append(self, stream: str, events: Sequence[Payload], expected: int, id: str, trace: str = "") -> int:
-        """Append events to a stream that is at version `expected`: all or none. The offset of the first.
+        """Append events atomically to a stream at version `expected`, and return the first offset.
 
         Safe to call again with the same `id`. Raises Conflict.
         """
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
-        """Events from `offset` on, some at least if there are any. Waits for one up to `wait_s`: in a `fork` only."""
+        """Events from `offset` on: at least one, if any exist. Only a `fork` may wait (`wait_s`)."""
 
     async def end(self, partition: int) -> int:
-        """The offset behind the newest event that can be read."""
+        """The offset after the last readable event."""
 
     def fork(self) -> EventLog:
-        """The same log for another reader, who waits for events and holds up nobody by that. To be closed."""
+        """A separate handle whose long polls block no other caller. The caller must close it."""
 
     def partition_of(self, stream: str) -> int:
-        """Where a stream lies."""
+        """The partition that holds a stream."""
 
     async def close(self) -> None: ...

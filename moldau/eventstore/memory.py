@@ -1,4 +1,4 @@
-"""A log in memory, for tests: it refuses what a broker refuses."""
+"""An in-memory event log for tests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _now_ms() -> int:
 
 
 class MemoryLog:
-    """See the module. Stores that are given the same one see the same events, on one event loop."""
+    """Rejects the same appends as a broker. Stores on one event loop can share it."""
 
     def __init__(self, partitions: int = 1, now_ms: Callable[[], int] = _now_ms) -> None:
         self.partitions = partitions
@@ -27,11 +27,11 @@ class MemoryLog:
         self._now_ms = now_ms
         self._events: list[list[Stored]] = [[] for _ in range(partitions)]
         self._newest: dict[str, Stored] = {}
-        self._traces: dict[str, None] = {}  # of a few appends: enough for a test
+        self._traces: dict[str, None] = {}  # unbounded, which is fine for a test
         self._more = asyncio.Event()
 
     async def open(self) -> None:
-        """It is there."""
+        """Nothing to create."""
 
     async def append(self, stream: str, events: Sequence[Payload], expected: int, id: str, trace: str = "") -> int:
         if trace:
@@ -43,7 +43,7 @@ class MemoryLog:
         if actual != expected:
             first = len(log) if newest is None else newest.offset - len(events) + 1
             if newest is not None and id and newest.id == id and actual == expected + len(events):
-                return first  # it was sent before
+                return first  # a retry
             raise Conflict(stream, expected, actual)
         first, now_ms = len(log), self._now_ms()
         for number, (type, data) in enumerate(events):
@@ -75,4 +75,4 @@ class MemoryLog:
         return partition_of(stream.encode(), self.partitions)
 
     async def close(self) -> None:
-        """Others may use it."""
+        """Nothing to release: other stores may still use the log."""

@@ -1,7 +1,7 @@
-"""Events in a topic with conditional append: the broker keeps the versions of streams.
+"""An event log on a topic with conditional append: the broker checks stream versions.
 
-Lives here: making the topic, and sending an append until its outcome is known. An append is one Produce request with
-one batch. It can be sent again, since the broker knows the newest append of a stream by its `moldau.id`.
+An append is one Produce request with one batch, retried until its outcome is known. Retries are safe because the broker
+recognizes a stream's latest append by its `moldau.id`.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from moldau.worker.backoff import Backoff
 
 CONDITION = "moldau.append.condition"
 CONDITIONS = {CONDITION: "key-version", "retention.ms": "-1", "retention.bytes": "-1"}
-TOPIC = 2  # a kind of resource
+TOPIC = 2  # ConfigResource type
 CANARY = "moldau.canary"
 
 _CONFLICT = re.compile(r"MOLDAU_VERSION_CONFLICT expected=(\d+) actual=(\d+)( pending=1)?")
@@ -52,14 +52,14 @@ T = TypeVar("T")
 
 
 class TopicLog:
-    """See the module. `partitions` counts when the topic is made; with 0 it is not made, but has to be there."""
+    """`partitions` applies when the topic is created. With 0 the topic must already exist."""
 
     def __init__(self, connection: Connection, topic: str, partitions: int = 1) -> None:
         self.partitions = partitions
         self.identity = ""
         self._connection = connection
         self._topic = AsyncTopic(connection, topic)
-        self._proven = False  # that the broker refuses a wrong version
+        self._proven = False  # the broker was seen to reject a wrong version
 
     async def open(self) -> None:
         topic = self._topic
@@ -79,7 +79,7 @@ class TopicLog:
         self.identity = topic.id.hex()
 
     async def create(self) -> None:
-        """Make the topic, unless it is there. Raises StoreError where the brokers do not check versions."""
+        """Create the topic unless it exists. Raises StoreError if the brokers do not check versions."""
         name = self._topic.name
         dry_run = await self._request_topic(BROKER_DEFAULT, validate_only=True)
         for factor in factors_to_try(dry_run.replication_factor):
@@ -106,14 +106,15 @@ class TopicLog:
         if result.error_code:
             code = ErrorCode(result.error_code)
             denied = code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            raise KafkaError(code, f"topic {name}: {'it takes describe-configs' if denied else result.error_message}")
+            reason = "describe-configs permission is required" if denied else result.error_message
+            raise KafkaError(code, f"topic {name}: {reason}")
         values = {config.name: config.value for config in result.configs}
         if CONDITION not in values:
             raise StoreError(_needs_moldau(name))
         if values[CONDITION] != CONDITIONS[CONDITION]:
             raise StoreError(
-                f"The topic {name} was not made for events, and cannot be changed: choose another name, and the store "
-                f"makes the topic; or make it yourself with {CONDITION}=key-version and retention.ms=-1"
+                f"The topic {name} was not created as an event store and cannot be converted. Choose another name and "
+                f"the store creates the topic, or create it with {CONDITION}=key-version and retention.ms=-1"
             )
         limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _limits(values.get(key))]
         if limits:
@@ -150,14 +151,14 @@ class TopicLog:
                 found = _CONFLICT.fullmatch(str(error.message or ""))
                 if found is None:
                     raise
-                if found[3]:  # somebody's transaction decides
+                if found[3]:  # depends on an open transaction
                     raise _Pending(stream, expected, int(found[2])) from None
                 raise Conflict(stream, expected, int(found[2])) from None
 
         return await self._patiently(append)
 
     async def _prove(self, partition: int) -> None:
-        """A broker that does not know of versions would take anything: see that this one does not."""
+        """Send an append that must conflict: a broker that ignores versions would accept anything."""
         number = 0
         while self.partition_of(f"{CANARY}-{number}") != partition:
             number += 1
@@ -167,7 +168,7 @@ class TopicLog:
         except Conflict:
             self._proven = True
         except KafkaError as error:
-            if error.code is not ErrorCode.POLICY_VIOLATION:  # as many streams as may be: it counts them
+            if error.code is not ErrorCode.POLICY_VIOLATION:  # the stream limit is reached, so it tracks streams
                 raise
             self._proven = True
         else:
@@ -195,20 +196,20 @@ class TopicLog:
         return await self._patiently(fetch)
 
     async def _start_behind(self, partition: int, offset: int) -> int:
-        """Where the log begins, as older records were deleted. Raises StoreError where it ends before the offset."""
+        """The log start offset after an out-of-range fetch. Raises StoreError if the log ends before `offset`."""
         start = await self._topic.start(partition)
         if offset < start:
             return start
         raise StoreError(
-            f"{self._topic.name}-{partition} ends before offset {offset}, which was read once: was an older backup of "
-            "the brokers restored? Delete the store's index, and rebuild its views"
+            f"{self._topic.name}-{partition} ends before offset {offset}, which was read earlier. If the brokers were "
+            "restored from an older backup, delete the store's index and rebuild its views"
         )
 
     async def end(self, partition: int) -> int:
         return await self._patiently(lambda: self._topic.end(partition))
 
     async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Call until it is clear what became of it, or the connection's time is up."""
+        """Retry on retriable errors until the connection's timeout."""
         deadline = time.monotonic() + self._connection.timeout_s
         backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
@@ -226,7 +227,7 @@ class TopicLog:
 
 
 class _Pending(Conflict):
-    """The newest version is of a transaction that is still open."""
+    """The stream's latest version belongs to an open transaction."""
 
 
 def _limits(retention: str | None) -> bool:

@@ -1,4 +1,4 @@
-"""Where a reader of all events continues: an offset per partition and the topic's id, as a value and as text.
+"""The position of a reader of all events: an offset per partition and the topic id. As text:
 
 3,0,5@0f6c…   the offsets, then the topic's id in hex
 3,0,5         without an id: accepted for any topic with as many partitions
@@ -14,7 +14,7 @@ class _Offsets(NamedTuple):
 
 
 class Position(_Offsets):
-    """The next offset of each partition. `str` gives a text to store, `parse` reads it.
+    """The next offset of each partition. `str` serializes it and `parse` reads it back.
 
     `topic_id` is empty if unknown. It is not a field of the tuple, so positions unpack, compare and sort by offsets.
     """

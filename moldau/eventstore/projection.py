@@ -1,4 +1,4 @@
-"""Views of all events in a SQL database: tables that event handlers keep, with the position in the same transaction.
+"""Projections: event handlers that maintain SQL tables from all events of a store.
 
     balances = Projection("balances", tables=[accounts])
 
@@ -8,8 +8,8 @@
 
     await balances.run(store, "sqlite:///balances.db")
 
-A view has each event exactly once, whatever is killed: what its handlers did and how far it got are committed together.
-Lives here: which events are due, and rebuilding. The database is `views.py`'s.
+Each event is applied exactly once, even after a crash: the handlers' changes and the checkpoint are committed in one
+transaction.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ log = logging.getLogger("moldau.eventstore")
 _FIRST_PAUSE_S = 0.5
 _LONGEST_PAUSE_S = 30.0
 
-AT_ONCE = 1000  # events in one transaction of the database
+AT_ONCE = 1000  # events per database transaction
 
 
 class Progress(NamedTuple):
-    """How far a view is: events so far and in all (by offsets), and how long the rest will take at this speed."""
+    """Offsets processed, offsets in total, and the estimated time left."""
 
     done: int
     total: int
@@ -56,7 +56,7 @@ class Progress(NamedTuple):
 
 
 class Projection:
-    """See the module. `name` names the view in its database; `tables` are made when they are not there."""
+    """`name` identifies the view in its database. `tables` are created if they do not exist."""
 
     def __init__(self, name: str, tables: Sequence[Table]) -> None:
         self.name = name
@@ -64,20 +64,20 @@ class Projection:
         self._handlers: dict[type, Handler] = {}
 
     def on(self, *events: type) -> Callable[[H], H]:
-        """Decorates the function that takes events of these types: (connection, event with its place)."""
+        """Register the decorated function `(connection, recorded)` as the handler of these event types."""
 
         def register(handler: H) -> H:
             require_sync(handler, f"a handler of projection {self.name}")
             for event in events:
                 if event in self._handlers:
-                    raise ValueError(f"projection {self.name}: {event.__name__} has a handler already")
+                    raise ValueError(f"projection {self.name}: {event.__name__} already has a handler")
                 self._handlers[event] = handler
             return handler
 
         return register
 
     def apply(self, database: Connection, events: Sequence[Recorded]) -> None:
-        """Give events to their handlers, in order; those without one are passed over."""
+        """Pass events to their handlers, in order. Events without a handler are skipped."""
         for recorded in events:
             handler = self._handlers.get(type(recorded.event))
             if handler is None:
@@ -98,20 +98,21 @@ class Projection:
         progress: Callable[[Progress], None] | None = None,
         skip_deleted: bool = False,
     ) -> None:
-        """Keep the view up with the store, until cancelled; with `once`, up to the newest event as of now.
+        """Keep the view up to date until cancelled, or with `once` until it reaches the current end.
 
-        `rebuild` empties the tables first, and begins with the first event. If a rebuild was interrupted, the next run
-        (without `rebuild`) goes on with it. `progress` is called after each transaction. Two processes may run the same
-        view: each event still counts once. Raises what a handler raises; then nothing of that transaction counts.
-        A database or a cluster that is away later on is waited for. Raises EventsDeleted if the events after the view's
-        checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
+        `rebuild` empties the tables and starts from the first event. The next run (without `rebuild`) resumes an
+        interrupted rebuild. `progress` is called after each transaction. If two processes run the same view, each event
+        is still applied once. An error in a handler rolls back its transaction and is raised.
+
+        Once the view has started, database and cluster outages are retried. Raises EventsDeleted if the events after
+        the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
         """
         from moldau.eventstore.views import DatabaseAway, MovedOn, View
 
         if progress is not None:
             require_sync(progress, "progress")
-        view = View(self, database)
-        # One thread: a connection to SQLite belongs to the one that opened it.
+        view = View(self.name, self.tables, self.apply, database)
+        # One thread, because an SQLite connection belongs to the thread that opened it.
         with ThreadPoolExecutor(1, f"view-{self.name}") as thread:
             try:
                 backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
@@ -127,7 +128,7 @@ class Projection:
                             skip_deleted=skip_deleted,
                         )
                     except MovedOn as error:
-                        log.info("%s: going on from where it is", error)
+                        log.info("%s: resuming from the stored checkpoint", error)
                         rebuild = False
                     except (DatabaseAway, Unreachable) as error:
                         if not view.opened:
@@ -174,12 +175,12 @@ class Projection:
                 for start in range(0, max(1, len(batch.events)), AT_ONCE):
                     events = batch.events[start : start + AT_ONCE]
                     last = start + AT_ONCE >= len(batch.events)
-                    behind = batch.position if last else events[-1].position
+                    reached = batch.position if last else events[-1].position
                     span = None
                     if store.tracer is not None and events:
                         span = store.tracer.start(f"project {self.name}", batch.traces)
                     try:
-                        await call(partial(view.advance, position, behind, events))
+                        await call(partial(view.advance, position, reached, events))
                     except BaseException as error:
                         if span is not None:
                             span.end(error)
@@ -187,7 +188,7 @@ class Projection:
                     if span is not None:
                         span.add(messaging__batch__message_count=len(events))
                         span.end()
-                    position = behind
+                    position = reached
                     if progress is not None:
                         sync_result(progress(_progress(position, end, first, time.monotonic() - begun)), "progress")
                 if once and _reached(position, end):

@@ -1,10 +1,8 @@
-"""The event store, as people use it: streams of events in one topic.
+"""The event store's API: event streams in one topic.
 
-    async with Store("accounts", events=[Opened, Deposited], bootstrap_servers="localhost:9092") as store:
-        await store.append("acc-1", [Opened("Ann")], expected=0)
-        account, version = await store.load(accounts, "acc-1")
-
-Lives here: what a call means. The topic is `native.py`'s, the local index `index.py`'s, types of events `codec.py`'s.
+async with Store("accounts", events=[Opened, Deposited], bootstrap_servers="localhost:9092") as store:
+    await store.append("acc-1", [Opened("Ann")], expected=0)
+    account, version = await store.load(accounts, "acc-1")
 """
 
 from __future__ import annotations
@@ -40,7 +38,7 @@ from moldau.worker.user_code import sync_result
 
 DEFAULT_SERVER = "localhost:9092"
 ID_BYTES_MAX = 36
-PAGE = 500  # events of a stream that are read at once
+PAGE = 500  # events per read from the index
 WAIT_S = 10.0
 
 logger = logging.getLogger("moldau.eventstore")
@@ -50,9 +48,9 @@ C = TypeVar("C")
 
 
 class Appended(NamedTuple):
-    """What became of an append: the version that its stream is at now, and the position behind it.
+    """The result of an append: the stream's new version and the position after the events.
 
-    A reader of all events that is at that position or beyond has seen them.
+    A reader of all events that has reached that position has seen them.
     """
 
     version: int
@@ -60,10 +58,10 @@ class Appended(NamedTuple):
 
 
 class Recorded(NamedTuple):
-    """An event with its place.
+    """An event with its metadata.
 
-    `position` is behind it. From `read_all` and `subscribe` it is where to go on; from `read`, which knows one stream
-    only, it says nothing of other partitions.
+    `position` is the position after it. From `read_all` and `subscribe`, reading can resume there; from `read` it
+    covers only the stream's partition.
     """
 
     event: Any
@@ -79,9 +77,9 @@ class Recorded(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """Events that came at once, and the position behind them. There may be none, and the position moved on.
+    """The events of one fetch and the position after them. The position can advance without events.
 
-    `traces`: the `traceparent` of the appends, where there are traces.
+    `traces`: the `traceparent` values of the appends, if they were traced.
     """
 
     events: list[Recorded]
@@ -90,12 +88,12 @@ class Batch(NamedTuple):
 
 
 class Store:
-    """See the module. Use it as an async context manager, from one event loop.
+    """An event store. Use it as an async context manager, from one event loop.
 
-    `topic` is made if it is not there, with `partitions`, which can never be changed. `events` are all types of events,
-    `upcast` has a function for each type that is no more: from the fields it had to an event of today.
-    `index`: a file that spares reading the whole topic at the next start; without one it is temporary.
-    `settings`: of the connection, by Kafka's names (those of TLS and SASL too). `log`: in tests, a `MemoryLog`.
+    `topic` is created if it does not exist, with `partitions`, which can never change. `events`: all event types.
+    `upcast`: for each retired type, a function from its fields to a current event. `index`: a file that avoids reading
+    the whole topic at the next start; temporary by default. `settings`: Kafka client settings, including TLS and SASL.
+    `log`: a `MemoryLog`, in tests.
     """
 
     def __init__(
@@ -112,7 +110,7 @@ class Store:
     ) -> None:
         self._codec = Codec(events, upcast or {})
         if partitions < 1:
-            raise ValueError("partitions: a topic has one at least")
+            raise ValueError("partitions must be at least 1")
         self.topic = topic
         self._partitions = partitions
         if log is None:
@@ -123,12 +121,12 @@ class Store:
         self._opened: tuple[StreamIndex, Follower] | None = None
         self._folded = Folded()
         self._turns = Turns()
-        self.tracer: Tracer | None = None  # of the program, if it has set up OpenTelemetry when the store is opened
+        self.tracer: Tracer | None = None  # set on opening, if the program has configured OpenTelemetry
 
     def connect(self, connection: Connection) -> None:
-        """Take another connection than the one that was given; before the store is opened."""
+        """Replace the connection. Call it before opening the store."""
         if self._opened is not None:
-            raise RuntimeError("the store is open already")
+            raise RuntimeError("the store is already open")
         self._log = TopicLog(connection, self.topic, self._partitions)
 
     async def __aenter__(self) -> Self:
@@ -152,7 +150,7 @@ class Store:
         await self._log.close()
 
     async def _caught_up(self, stream: str) -> StreamIndex:
-        """The index, with everything of the stream that was acknowledged before."""
+        """The index, once it holds every acknowledged append of the stream."""
         if self._opened is None:
             raise RuntimeError("the store is not open: use it inside `async with`")
         index, follower = self._opened
@@ -164,12 +162,11 @@ class Store:
     async def append(
         self, stream: str | UUID, events: Sequence[Any], *, expected: int | None = None, id: str | UUID | None = None
     ) -> Appended:
-        """Append events to a stream, all or none.
+        """Append events to a stream atomically.
 
-        `expected`: the version the stream must be at, 0 for one without events; None: whichever it is at. `id` names
-        this append (36 bytes at most): made again with the same id it changes nothing and gives the first outcome.
-        Raises Conflict, InvalidEvent. After Unreachable it is not known whether the events are there: call again with
-        the same id.
+        `expected`: the version the stream must be at, 0 for an empty stream, None for any. `id` (up to 36 bytes) makes
+        the append idempotent: repeating it changes nothing and returns the first result. Raises Conflict, InvalidEvent.
+        After Unreachable the outcome is unknown: retry with the same id.
         """
         payloads = [self._codec.encode(event) for event in events]
         return await self._append_payloads(_text(stream, "stream"), payloads, expected, _id_text(id))
@@ -178,15 +175,15 @@ class Store:
         self, stream: str, payloads: Sequence[Payload], expected: int | None, id: str | None
     ) -> Appended:
         if not payloads:
-            raise ValueError("append: there are no events")
+            raise ValueError("append: at least one event is required")
         if not stream:
-            raise ValueError("append: a stream needs a name")
+            raise ValueError("append: the stream name is empty")
         if id is not None and not 0 < len(id.encode()) <= ID_BYTES_MAX:
-            raise ValueError(f"append: an id has 1 to {ID_BYTES_MAX} bytes")
+            raise ValueError(f"append: an id must have 1 to {ID_BYTES_MAX} bytes")
         if expected is not None and expected < 0:
-            raise ValueError("append: `expected` is a version from 0 on, or None")
+            raise ValueError("append: `expected` must be a version of 0 or more, or None")
         if expected is not None:
-            # Who begins anew asks for the version first, and then names the one that this very append led to.
+            # A restarted caller reads the version first, and so expects the one that this very append produced.
             known = None if id is None or not expected else await self._made(stream, expected, id)
             return known or await self._append(stream, payloads, expected, id or secrets.token_hex(16))
         own = id or secrets.token_hex(16)
@@ -221,7 +218,7 @@ class Store:
         except Conflict as conflict:
             if conflict.actual <= expected:
                 raise
-            # Perhaps by this very append, whose answer was lost, and somebody has built upon it since.
+            # This append may have succeeded with its response lost, and another writer appended since.
             known = self._known(await self._caught_up(stream), stream, id)
             if known is None:
                 raise
@@ -229,7 +226,7 @@ class Store:
         return Appended(expected + len(payloads), self._behind(stream, offset + len(payloads)))
 
     async def _made(self, stream: str, version: int, id: str) -> Appended | None:
-        """The outcome of an append that was made before the stream was at a version."""
+        """The result of an append with this id, looked up once the index has reached `version`."""
         assert self._opened is not None, "the store is not open: use it inside `async with`"
         index, _ = self._opened
         if index.version(stream) < version:
@@ -237,7 +234,7 @@ class Store:
         return self._known(index, stream, id)
 
     def _known(self, index: StreamIndex, stream: str, id: str) -> Appended | None:
-        """The outcome of an append that was made before."""
+        """The result of an earlier append with this id, if the index has it."""
         found = index.appended(stream, id)
         return None if found is None else Appended(found[1], self._behind(stream, found[2] + 1))
 
@@ -247,10 +244,10 @@ class Store:
     async def handle(
         self, decider: Decider[C, S], stream: str | UUID, command: C, *, id: str | UUID | None = None
     ) -> Appended:
-        """Decide a command on the stream's state, and append what it leads to; again if somebody else was faster.
+        """Decide a command on the stream's state and append the resulting events. Retries on a conflict.
 
-        With `id` a command that was carried out before is not carried out again: its first outcome is given.
-        Raises InvalidEvent, and what `decide` or `evolve` raises; then nothing is appended.
+        With `id`, a command that was already handled returns its first result. Raises InvalidEvent, and whatever
+        `decide` or `evolve` raises; then nothing is appended.
         """
         stream = _text(stream, "stream")
         async with self._turns.take(stream):
@@ -287,7 +284,7 @@ class Store:
     # -- reading
 
     async def load(self, decider: Decider[Any, S], stream: str | UUID) -> tuple[S, int]:
-        """The state that the stream's events make, and its version.
+        """The stream's state and version.
 
         Raises UnknownEvent, and StoreError if the stream's first events were deleted.
         """
@@ -324,7 +321,7 @@ class Store:
         return folded, (lambda: folded.state) if immutable else replay
 
     async def read(self, stream: str | UUID, *, after: int = 0) -> AsyncIterator[Recorded]:
-        """The events of a stream behind version `after`, in order, up to the newest. Raises UnknownEvent."""
+        """The stream's events after version `after`, in order. Raises UnknownEvent."""
         stream = _text(stream, "stream")
         index = await self._caught_up(stream)
         while events := index.events(stream, after + 1, PAGE):
@@ -333,9 +330,9 @@ class Store:
             after = events[-1].version
 
     async def read_all(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
-        """The events of all streams, up to the newest as of now.
+        """The events of all streams, up to the current end.
 
-        Each stream's are in order. Between streams the order holds where the topic has one partition only.
+        Each stream's events are in order. Order across streams is guaranteed only with one partition.
         """
         position, end = self._begin(after), await self.end()
         for partition in range(self._log.partitions):
@@ -346,7 +343,7 @@ class Store:
                 position = position.behind(partition, page.next_offset)
 
     async def subscribe(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
-        """As `read_all`, and then whatever comes; it does not end by itself."""
+        """Like `read_all`, but keeps waiting for new events."""
         async with aclosing(self.batches(after=after)) as batches:
             async for batch in batches:
                 for recorded in batch.events:
@@ -355,7 +352,7 @@ class Store:
     async def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> AsyncGenerator[Batch]:
-        """As `subscribe`, with what came at once: for who works on many events together.
+        """Like `subscribe`, but yields the events of each fetch together.
 
         With `needed`, an event that does not decode is skipped unless it could be of one of these types. Without
         `skip_deleted`, raises EventsDeleted if the next events of a partition were deleted after reading it began.
@@ -405,13 +402,13 @@ class Store:
         return Batch(events, position.behind(partition, page.next_offset), page.traces)
 
     async def end(self) -> Position:
-        """The position behind the newest events."""
+        """The position after the latest events."""
         offsets = [await self._log.end(partition) for partition in range(self._log.partitions)]
         return Position(tuple(offsets), self.identity)
 
     @property
     def identity(self) -> str:
-        """Of the topic: another one when it was deleted and made again, and positions mean other events."""
+        """The topic id. It changes when the topic is recreated, which invalidates positions."""
         return self._log.identity
 
     def _begin(self, after: Position | None) -> Position:
@@ -419,7 +416,7 @@ class Store:
         if after is None:
             return Position((0,) * partitions, self.identity)
         if len(after.offsets) != partitions:
-            raise ValueError(f"position {after} is of another store: this topic has {partitions} partitions")
+            raise ValueError(f"position {after} is from another store: this topic has {partitions} partitions")
         if after.topic_id not in ("", self.identity):
             raise StoreError(
                 f"position {after} is from another topic, or {self.topic} was deleted and created again (its id is "
@@ -452,7 +449,7 @@ def _evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
 
 
 async def _wait_for_more(log: EventLog, partition: int, offset: int) -> Page:
-    """A page as soon as there is something, however long the broker is away."""
+    """The next page, retrying for as long as the broker is unavailable."""
     while True:
         try:
             return await log.fetch(partition, offset, WAIT_S)

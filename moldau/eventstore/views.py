@@ -1,33 +1,28 @@
-"""The database of a projection, by SQLAlchemy: its tables, and the row that says how far it is.
+"""The database side of a projection: its tables and its checkpoint row. All calls come from one thread.
 
-    moldau_projections   name | topic (its identity) | position
-
-Lives here: transactions. All calls are from one thread. What a handler does is the user's.
+moldau_projections   name | topic (its id) | position
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
 
+from moldau.core.base.extras import install_command
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
+from moldau.eventstore.store import Recorded
 
 try:
     from sqlalchemy import Column, Connection, Engine, MetaData, String, Table, create_engine, inspect, select
     from sqlalchemy.exc import ArgumentError, DBAPIError, IntegrityError
 except ModuleNotFoundError as missing:
-    raise StoreError("views need SQLAlchemy: pip install 'moldau[eventstore]'") from missing
-
-if TYPE_CHECKING:
-    from moldau.eventstore.projection import Projection
-    from moldau.eventstore.store import Recorded
+    raise StoreError(f"views need SQLAlchemy: {install_command('eventstore')}") from missing
 
 _CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
 
-EMPTIED = ""  # as a position: the tables are to be made anew
+EMPTIED = ""  # a checkpoint that means: the tables must be recreated
 
 _METADATA = MetaData()
 PROJECTIONS = Table(
@@ -40,15 +35,15 @@ PROJECTIONS = Table(
 
 
 class MovedOn(StoreError):
-    """Another process runs the same view, and was faster. Nothing was changed."""
+    """Another process runs the same view and advanced the checkpoint first. Nothing was changed."""
 
 
 class DatabaseAway(StoreError):
-    """No connection to the database, or others are in the way; what was under way did not happen."""
+    """The connection failed, or another transaction conflicted. The transaction was not applied."""
 
 
 def _was_in_the_way(error: object) -> bool:
-    """Whether another transaction made this one fail: a lock of SQLite, or PostgreSQL's choice between two."""
+    """Whether another transaction made this one fail: an SQLite lock, or a PostgreSQL conflict."""
     state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     return state in _CONFLICTS or getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
 
@@ -89,27 +84,33 @@ def _checkpoint(position: Position) -> str:
 
 
 class View:
-    """See the module. `database`: an address as SQLAlchemy has it, or an engine, which is left open.
+    """`database` is an SQLAlchemy URL, or an engine, which is left open. Raises StoreError for an invalid URL."""
 
-    Raises StoreError for an address that cannot be.
-    """
-
-    def __init__(self, projection: Projection, database: str | Engine) -> None:
-        self._projection = projection
+    def __init__(
+        self,
+        name: str,
+        tables: Sequence[Table],
+        apply: Callable[[Connection, Sequence[Recorded]], None],
+        database: str | Engine,
+    ) -> None:
+        self._name, self._view_tables, self._apply = name, tables, apply
         self._own = not isinstance(database, Engine)
-        self._row = PROJECTIONS.c.name == projection.name
+        self._row = PROJECTIONS.c.name == name
         self._topic = ""
-        self.opened = False  # once: so the address is right
-        self.rebuilt = False  # or begun with
+        self.opened = False  # at least once, so the URL is right
+        self.rebuilt = False  # the tables were recreated
         if isinstance(database, Engine):
             self._engine = database
             return
         try:
             self._engine = create_engine(database)
         except ArgumentError as error:
-            raise StoreError(f"this is no database address for SQLAlchemy: {error}") from None
+            raise StoreError(f"not a valid SQLAlchemy database URL: {error}") from None
         except ModuleNotFoundError as error:
-            raise StoreError(f"this database needs {error.name}: pip install {error.name}") from None
+            raise StoreError(
+                f"the database driver is not installed (no module named {error.name}): install the package that "
+                "SQLAlchemy's documentation names for this database, or choose an installed driver in the URL"
+            ) from None
 
     @contextmanager
     def _transaction(self) -> Iterator[Connection]:
@@ -126,12 +127,12 @@ class View:
                 if error.connection_invalidated:
                     raise DatabaseAway(f"the connection to the database broke: {str(error.orig).strip()}") from None
                 if _was_in_the_way(error.orig):
-                    raise DatabaseAway(f"others use the database: {str(error.orig).strip()}") from None
+                    raise DatabaseAway(f"conflict with another transaction: {str(error.orig).strip()}") from None
                 raise
 
     def open(self, topic: str, partitions: int, *, rebuild: bool) -> Position:
-        """Make what is not there; how far the view is. Raises StoreError for tables that are not this view's."""
-        name, begin = self._projection.name, Position((0,) * partitions)
+        """Create what is missing and return the checkpoint. Raises StoreError if the tables are not this view's."""
+        name, begin = self._name, Position((0,) * partitions)
         self._topic = topic
         self._create_checkpoint_table()
         with self._transaction() as connection:
@@ -142,13 +143,13 @@ class View:
                 pass
             elif row.topic != topic:
                 raise StoreError(
-                    f"the view {name} is of another topic, or its topic was deleted and created again: rebuild it"
+                    f"the view {name} was built from another topic, or its topic was recreated: rebuild it"
                 )
             else:
                 return Position.parse(row.position)
         with self._transaction() as connection:
-            # First the row: it keeps out who does the same. Where tables cannot change in a transaction, it tells the
-            # next run that they may be half made.
+            # Update the row first, to lock out other processes. If DDL is not transactional, the row also tells the
+            # next run that the tables may be incomplete.
             mine = PROJECTIONS.update().where(self._row)
             claim = mine if rebuild else mine.where(PROJECTIONS.c.position == EMPTIED)
             if connection.execute(claim.values(topic=topic, position=EMPTIED)).rowcount != 1:
@@ -172,38 +173,38 @@ class View:
                     raise
 
     def _begin(self, connection: Connection) -> None:
-        """The view's first run. Tables with rows are somebody else's: they are not to be dropped."""
-        name = self._projection.name
+        """Register the view on its first run. Tables that already hold rows are not ours and must not be dropped."""
+        name = self._name
         # The row comes first: once it is ours, no other process of this view creates or fills the tables.
         try:
             connection.execute(PROJECTIONS.insert().values(name=name, topic="", position=EMPTIED))
         except IntegrityError:
-            raise MovedOn(f"the view {name} was begun by another process just now") from None
-        for table in self._projection.tables:
+            raise MovedOn(f"the view {name} was started by another process just now") from None
+        for table in self._view_tables:
             exists = inspect(connection).has_table(table.name, table.schema)
             if exists and connection.execute(select(table).limit(1)).first() is not None:
                 # Also where tables have no rollback, the next run must not take the table for this view's.
                 connection.execute(PROJECTIONS.delete().where(self._row))
-                raise StoreError(f"the view {name} needs a table of its own: {table.name} is there, and holds rows")
+                raise StoreError(f"the view {name} needs its own table: {table.name} exists and holds rows")
 
     def _tables(self) -> list[tuple[MetaData, list[Table]]]:
-        """The view's tables by the metadata that knows in which order foreign keys want them."""
-        tables = self._projection.tables
+        """The view's tables, grouped by the MetaData that orders them by foreign keys."""
+        tables = self._view_tables
         return [
             (metadata, [table for table in tables if table.metadata is metadata])
             for metadata in dict.fromkeys(table.metadata for table in tables)
         ]
 
-    def advance(self, position: Position, behind: Position, events: Sequence[Recorded]) -> None:
-        """Apply events that follow `position`, all or none. Raises MovedOn, and what a handler raises."""
+    def advance(self, position: Position, reached: Position, events: Sequence[Recorded]) -> None:
+        """Apply the events after `position` atomically. Raises MovedOn, and whatever a handler raises."""
         with self._transaction() as connection:
-            # First, so that the database lets nobody else do the same meanwhile.
+            # Update the checkpoint first, to lock out other processes.
             mine = PROJECTIONS.update().where(
                 self._row, PROJECTIONS.c.topic == self._topic, PROJECTIONS.c.position == _checkpoint(position)
             )
-            if connection.execute(mine.values(position=_checkpoint(behind))).rowcount != 1:
-                raise MovedOn(f"another process runs the view {self._projection.name}")
-            self._projection.apply(connection, events)
+            if connection.execute(mine.values(position=_checkpoint(reached))).rowcount != 1:
+                raise MovedOn(f"another process runs the view {self._name}")
+            self._apply(connection, events)
 
     def close(self) -> None:
         if self._own:

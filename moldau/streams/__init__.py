@@ -4,7 +4,7 @@
     views = app.stream("views", value=View, timestamp="at")
     views.group_by("page").window(tumbling(timedelta(minutes=1))).aggregate("views-per-minute", n=count()).to("counts")
 
-Importing this loads no columnar library; running a program does.
+Importing this package loads no columnar library; running a program does.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Aggregates: how many rows of a group become one number, in two steps.
+"""The aggregate functions of the DSL.
 
-Each has parts that are computed per batch and merged into what is kept; `finish` makes the result of them. So the
-result does not depend on how the records came in batches.
+Each is computed as a partial aggregate per batch and merged into the state, so the result does not depend on batching.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from moldau.streams.schema import Kind, Schema, kind_of
 
 @dataclass(frozen=True, slots=True)
 class Aggregate:
-    """`kind`: count, sum, min, max, mean or reduce. Made by the functions below."""
+    """Created by the functions below. `kind` is count, sum, min, max, mean or reduce."""
 
     kind: str
     of: Expr | None = None
@@ -27,7 +26,7 @@ class Aggregate:
         return f"{self.kind}({'' if name is None else name})"
 
     def result(self, schema: Schema) -> Kind:
-        """What it gives. Raises TypeError, ValueError where it cannot be computed over `schema`."""
+        """The result type. Raises TypeError or ValueError if it cannot be computed over `schema`."""
         if self.of is None:
             return Kind.INT if self.kind == "count" else Kind.OTHER
         kind = kind_of(self.of, schema)
@@ -37,25 +36,25 @@ class Aggregate:
 
 
 def count(of: str | Expr | None = None) -> Aggregate:
-    """How many records; with a field or expression, how many where that is not null."""
+    """The number of records; with a field or expression, of those where it is not null."""
     return Aggregate("count", None if of is None else as_expr(of))
 
 
 def sum(of: str | Expr) -> Aggregate:
-    """The sum; nulls count as nothing. Integers that leave 64 bits are an error."""
+    """The sum, ignoring nulls. An integer overflow of 64 bits is an error."""
     return Aggregate("sum", as_expr(of))
 
 
 def min(of: str | Expr) -> Aggregate:
-    """The least; null where all are null."""
+    """The minimum; null if all values are null."""
     return Aggregate("min", as_expr(of))
 
 
 def max(of: str | Expr) -> Aggregate:
-    """The greatest; null where all are null."""
+    """The maximum; null if all values are null."""
     return Aggregate("max", as_expr(of))
 
 
 def mean(of: str | Expr) -> Aggregate:
-    """The arithmetic mean of what is not null."""
+    """The arithmetic mean, ignoring nulls."""
     return Aggregate("mean", as_expr(of))

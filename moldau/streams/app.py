@@ -1,4 +1,4 @@
-"""`App`: a stream program, and what it reads."""
+"""`App`: a stream program and its inputs."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ ERRORS = ("stop", "skip")
 
 
 class App:
-    """A program over topics. `name` is that of its consumer group, and the first part of its own topics' names.
+    """A stream program. `name` is its consumer group id and the prefix of its internal topics.
 
-    `settings`: of the connection, with Kafka's names; a command line's options win over them.
+    `settings`: Kafka client settings. Command-line options override them.
     """
 
     def __init__(
@@ -50,22 +50,22 @@ class App:
     ) -> Stream:
         """The records of a topic.
 
-        `value`: their type, a msgspec.Struct for JSON, or str, bytes, int, float. `timestamp`: the field with their
-        time in milliseconds since 1970; without it, the record's own. `errors`: a record that cannot be processed stops
-        the program ("stop"), or is passed over and counted ("skip"). `dead_letters`: a topic that gets such records as
-        they are, with the reason in their headers; then the program goes on.
+        `value`: the value type, a msgspec.Struct for JSON, or str, bytes, int, float. `timestamp`: the field with the
+        event time in epoch milliseconds; by default the record's timestamp. `errors`: a record that cannot be processed
+        stops the program ("stop"), or is skipped and counted ("skip"). `dead_letters`: a topic that receives such
+        records unchanged, with the reason in their headers; the program then continues.
 
-        `partitioned_by_key`: each record is in the partition that Kafka's Java clients choose for its key. Then a join
-        by that key need not move it.
+        `partitioned_by_key`: the topic is partitioned as by Kafka's Java clients, so a join on the key needs no
+        repartitioning.
 
-        `idle`: a partition that brings nothing for so long holds no window open; None means never. `ahead`: windows
-        leave out a record that is further ahead of the clock.
+        `idle`: a partition without records for this long keeps no window open; None means never. `ahead`: windows drop
+        a record whose time is further ahead of the clock.
         """
         found = value_type(value)
         if timestamp is not None and not (found.is_struct and found.schema.get(timestamp) is Kind.INT):
-            raise ValueError(f"timestamp={timestamp!r} has to be a field of {value.__name__} that is an int")
+            raise ValueError(f"timestamp={timestamp!r} must be an int field of {value.__name__}")
         if errors not in ERRORS:
-            raise ValueError(f"errors is {' or '.join(map(repr, ERRORS))}, not {errors!r}")
+            raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
         if dead_letters is not None:
             _checked_name(dead_letters, "a topic")
         times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
@@ -75,37 +75,33 @@ class App:
         return Stream(root, self._register)
 
     def table(self, topic: str, *, value: Any, partitioned_by_key: bool = False) -> TableSource:
-        """A topic whose last value for each key holds, to be joined. A null value deletes its key.
+        """A topic read as a table, for joins: the latest value per key. A null value deletes its key.
 
-        `partitioned_by_key` as for `stream`: a join need not copy the table.
+        `partitioned_by_key` is as for `stream`: a join then needs no copy of the table.
         """
         return TableSource(_checked_name(topic, "a topic"), value_type(value), partitioned_by_key)
 
     def plan(self) -> Plan:
-        """What the program does, for whoever runs it."""
+        """The execution plan."""
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
         return Plan(self.name, self._roots)
 
     def run(self, *, http: str | None = None, once: bool = False) -> None:
-        """Run until SIGTERM or Ctrl-C, or with `once` until everything was read that is there; for the main thread.
+        """Run until SIGTERM or Ctrl-C, or with `once` to the end of the input. Call it from the main thread.
 
-        `http`: HOST:PORT where queries are answered, "" for nowhere; without it 127.0.0.1:8084, or any port where that
-        is taken. Raises TaskFailed, StateMismatch, MissingExtra, and what the cluster refuses.
+        `http`: the HOST:PORT for queries, "" for none; by default 127.0.0.1:8084, or a free port if that is in use.
+        Raises TaskFailed, StateMismatch, MissingExtra, and errors of the cluster.
         """
         need_engine()
         from moldau.client.config import Connection, from_java
         from moldau.streams.running import run
 
-        run(
-            self,
-            Connection.build(self.bootstrap_servers, DEFAULT_SERVERS, "", from_java(self.settings)),
-            http,
-            once=once,
-        )
+        connection = Connection.build(self.bootstrap_servers, DEFAULT_SERVERS, "", from_java(self.settings))
+        run(self.plan(), self.attach, connection, http, once=once)
 
     def view(self, table: str) -> TableView:
-        """The rows of a table, as far as this process computes them. For other threads, while the program runs."""
+        """The partitions of a table that this process computes. Query it from other threads while the program runs."""
         if table not in self._tables:
             raise ValueError(f"{self.name} has no table {table!r}; it has {', '.join(sorted(self._tables)) or 'none'}")
         need_engine()
@@ -114,10 +110,10 @@ class App:
         return TableView(lambda: self._engine(), table)
 
     def attach(self, engine: Callable[[], Engine | None]) -> None:
-        """For whoever runs the program: views ask `engine`."""
+        """For runners: make views read from `engine`."""
         self._engine = engine
 
     def _register(self, table: str) -> None:
         if table in self._tables:
-            raise ValueError(f"{self.name} has two tables named {table!r}; each needs a name of its own")
+            raise ValueError(f"{self.name} has two tables named {table!r}; table names must be unique")
         self._tables.add(table)

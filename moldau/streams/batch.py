@@ -1,8 +1,8 @@
-"""A batch of records of one partition on its way through the steps: columns for expressions, rows for functions.
+"""A batch of one partition's records passing through the steps: columns for expressions, rows for functions.
 
-`frame` has a column for each field that an expression needed so far, and five of its own: key, time, the time of the
-stream when the record came, the record's place in `rows`, and the place of the input record that it stems from. Steps
-select in the frame; rows are only looked up.
+`frame` has a column for each field that an expression has needed, and five internal ones: key, timestamp, stream time
+on arrival, index in `rows`, and index of the input record it came from (its origin). Steps filter the frame; `rows` is
+only indexed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OWN = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
 
 
 class Batch:
-    """See the module. `rows` may be a function that makes them, for batches that began as columns."""
+    """`rows` may be a function that builds them lazily, for batches that started as columns."""
 
     __slots__ = ("_rows", "frame", "value")
 
@@ -67,7 +67,7 @@ class Batch:
         return Batch(self.frame.with_columns(numbered(ROW, len(self))), self.value, self.value.copies(self.selected()))
 
     def having(self, frame: pl.DataFrame) -> Batch:
-        """The same rows, of which `frame` is a selection."""
+        """A batch with the same rows and a filtered `frame`."""
         return Batch(frame, self.value, self._rows)
 
 

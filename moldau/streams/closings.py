@@ -1,4 +1,4 @@
-"""Which windows of a table's partition have a result, and which of those can still be corrected."""
+"""Tracks which windows of a table partition have emitted a result, and which of those can still be corrected."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _RANGES_MAX = 1000
 
 
 class Closing(NamedTuple):
-    """A window that was closed with the help of idleness."""
+    """A window that was closed early because a source partition was idle."""
 
     closed_ms: int
     revision: int
@@ -20,13 +20,13 @@ class Closing(NamedTuple):
 
 
 class Closings:
-    """Windows are named by their start. Those before `final_before` were passed by every source partition."""
+    """Windows are identified by their start. Every source partition has passed those before `final_before`."""
 
     def __init__(self, group: Group) -> None:
         self._group = group
         self.final_before = UNKNOWN
-        self.revisable: dict[int, Closing] = {}  # the one that closed first is first
-        self.expired: list[tuple[int, int]] = []  # sorted ranges [from, to) of windows whose state was given up
+        self.revisable: dict[int, Closing] = {}  # in order of closing
+        self.expired: list[tuple[int, int]] = []  # sorted ranges [from, to) of windows whose state was dropped
         self._size = 0
 
     def put(self, window: int, closing: Closing) -> None:
@@ -48,7 +48,7 @@ class Closings:
         return final
 
     def expire(self, now_ms: int) -> list[int]:
-        """Give up the oldest windows that are past the budget, and return them."""
+        """Expire and return the oldest windows that exceed the time or size budget."""
         gone = []
         for window, closing in self.revisable.items():
             if self._size <= self._group.revise_bytes and now_ms - closing.closed_ms <= self._group.revise_ms:
@@ -64,7 +64,7 @@ class Closings:
         return gone
 
     def _join_ranges(self) -> None:
-        """Join neighbours. To bound the list, the oldest ranges are also joined across their gaps."""
+        """Merge adjacent ranges. To bound the list, the oldest ranges are also merged across their gaps."""
         joined: list[tuple[int, int]] = []
         for start, end in self.expired:
             if joined and start <= joined[-1][1]:

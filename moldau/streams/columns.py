@@ -1,6 +1,6 @@
-"""Expressions on columns: the tree of `expressions.py` as a polars expression.
+"""Compiles DSL expressions to polars expressions.
 
-Integers are 64 bits wide and never wrap: where polars would go on with a wrong number, this raises.
+Integers are 64 bits wide and never wrap: where polars would overflow silently, the expression raises.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _MAY_OVERFLOW = frozenset("+-*")
 
 
 def to_polars(expr: Expr, schema: Schema) -> pl.Expr:
-    """Raises what `schema.kind_of` raises."""
+    """Raises as `kind_of`."""
     kind = kind_of(expr, schema)
     if isinstance(expr, Column):
         return pl.col(expr.name)

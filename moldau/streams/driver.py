@@ -1,7 +1,4 @@
-"""`TestDriver`: a program in one process without a broker, by the engine that runs it on a cluster.
-
-Topics are in memory, the clock is the test's. Each call works through everything that follows from it.
-"""
+"""`TestDriver`: runs a program on the real engine, with in-memory topics and a clock that the test controls."""
 
 from __future__ import annotations
 
@@ -35,14 +32,14 @@ class Record(NamedTuple):
 
 
 class TestDriver:
-    """`partitions`: how many each topic has. `now_ms`: where the clock begins.
+    """`partitions`: the partition count of every topic. `now_ms`: the initial time.
 
     Records may run ahead of the clock without `advance`: any distance if `now_ms` is not given, else in steps of up to
     the stream's `ahead`. Without `now_ms`, a partition without records is idle at once. With `strict_clock` both are
     treated as on a cluster.
     """
 
-    __test__ = False  # no test of pytest's
+    __test__ = False  # not a test class for pytest
 
     def __init__(self, app: App, *, partitions: int = 1, now_ms: int | None = None, strict_clock: bool = False) -> None:
         self.now_ms = 1_700_000_000_000 if now_ms is None else now_ms
@@ -60,27 +57,27 @@ class TestDriver:
 
     @property
     def dropped(self) -> Mapping[str, int]:
-        """How many records were passed over, by reason."""
+        """The number of dropped records, by reason."""
         return {reason: number for reason, number in self._engine.dropped.items() if number}
 
     def send(
         self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
     ) -> None:
-        """Write a record and let the program work. A value that is no str or bytes becomes JSON."""
+        """Write a record and process it. A value other than str or bytes is encoded as JSON."""
         self.put(topic, value, key=key, at=at, partition=partition)
         self.run()
 
     def put(
         self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
     ) -> None:
-        """Write a record. The next `run`, `send` or `advance` works it off, in one batch with its neighbours."""
+        """Write a record. The next `run`, `send` or `advance` processes all pending records as a batch."""
         data = value.encode() if isinstance(value, str) else value
         if data is not None and not isinstance(data, bytes):
             data = msgspec.json.encode(data)
         self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition)
 
     def advance(self, time: timedelta) -> None:
-        """Let time pass while no record comes."""
+        """Advance the clock without new records."""
         self.run()
         passed_ms = milliseconds(time, "time")
         self.now_ms += passed_ms
@@ -89,7 +86,7 @@ class TestDriver:
         self.run()
 
     def run(self) -> None:
-        """Work until nothing is left to do."""
+        """Process all pending records."""
         self._clock.now_ms = self.now_ms
         while True:
             worked = False
@@ -111,17 +108,17 @@ class TestDriver:
                 return
 
     def restart(self) -> None:
-        """Go on as a new process would: state from snapshots and changelogs, positions as they were committed."""
+        """Simulate a restart: restore state from snapshots and changelogs, and resume at the committed offsets."""
         self._start()
 
     def save(self) -> None:
-        """Take snapshots of the state, which the next `restart` begins with."""
+        """Take snapshots of the state for the next `restart`."""
         for place, state in self._engine.states().items():
             taken = state.snapshot()
             self._saved[place] = Saved(taken.offset, taken.times, list(taken.frames()))
 
     def read(self, topic: str) -> list[Record]:
-        """What was written into a topic since the last call, in the order of the writes."""
+        """The records written to a topic since the last call, in write order."""
         records = self._order.get(topic, [])
         begin = self._read.get(topic, 0)
         self._read[topic] = len(records)
@@ -139,7 +136,7 @@ class TestDriver:
                     self._positions[topic, partition] = logs[topic].end
 
     def _kept(self, topic: str, partition: int) -> Log:
-        """A changelog, from the snapshot on where there is one."""
+        """A changelog, from its snapshot's offset if there is one."""
         records = self._log(topic)[partition]
         saved = self._saved.get((topic, partition))
         begin = 0 if saved is None else saved.offset

@@ -1,7 +1,7 @@
-"""The engine: all tasks of one process, which make writes of records. Pure: no cluster, no clock, no disk.
+"""The engine: all tasks of one process. It turns input records into writes, without cluster, clock or disk.
 
-A worker feeds it records and carries out its writes in transactions; the test driver does the same in memory. What a
-commit writes belongs together: outputs, state and the positions of what was read.
+A worker feeds it and performs the writes in transactions; the test driver does the same in memory. The outputs, state
+changes and input offsets of one commit must be written atomically.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ REVISION = "moldau.revision"
 
 
 class Engine:
-    """Runs all tasks. `partitions`: how many each topic of the plan has. The caller keeps `clock` current."""
+    """Runs all tasks. `partitions`: the partition count of each topic. The caller keeps `clock` current."""
 
     def __init__(
         self,
@@ -63,37 +63,37 @@ class Engine:
             self._waiting.setdefault(join.waiting, []).append(join)
 
     def logs(self, topic: str) -> list[str]:
-        """The topics whose partition has to be read as a whole before `open`."""
+        """The topics whose partition must be read completely before `open`."""
         if topic in self._sides:
             return [topic]
         return [table.changelog for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
 
     def shape(self, log: str) -> str:
-        """What a snapshot of a topic of `logs` has to hold."""
+        """The state schema that a snapshot of one of `logs` must have."""
         for table in self.plan.tables.values():
             if table.changelog == log:
                 return Aggregator(table.what).columns_shape
         return LOOKUP_SHAPE
 
     def states(self) -> dict[Partition, Table | Lookup]:
-        """What can be saved, by the partition that has it too."""
+        """The state that can be snapshotted, by changelog partition."""
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
         return {**tables, **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()}}
 
     def moving(self) -> list[Partition]:
-        """The partitions here whose records this program wrote for itself, and needs only once."""
+        """The assigned partitions of repartition topics."""
         return [place for place in list(self._tasks) if place[0] in self._merges or place[0] in self._joins]
 
     def is_replayed(self, topic: str) -> bool:
-        """Whether a partition is read from its beginning at each start, and its committed position does not matter."""
+        """Whether a topic is replayed from the beginning at each start, ignoring its committed offset."""
         return topic in self._sides
 
     def ready(self, topic: str, partition: int) -> bool:
-        """Whether a partition may be fed: a join waits until its table was read."""
+        """Whether a partition may be fed: a join waits until its table is loaded."""
         return all(self._lookup(join, partition).ready for join in self._waiting.get(topic, ()))
 
     def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
-        """Begin with a partition. `times` is what `times()` gave when its position was committed.
+        """Start the task of a partition. `times` is what `times()` returned when its offset was committed.
 
         Raises StateMismatch.
         """
@@ -115,7 +115,7 @@ class Engine:
             self._tasks[topic, partition] = self._source(topic, partition, times, logs)
 
     def close(self, topic: str, partition: int) -> None:
-        """Forget a partition that another process has now, or whose changes were not committed."""
+        """Discard the task of a partition that was reassigned, or whose changes were not committed."""
         self._tasks.pop((topic, partition), None)
         for join in self._sides.get(topic, ()):
             self._lookups.pop((join.what.name, partition), None)
@@ -129,16 +129,16 @@ class Engine:
         self._tasks[topic, partition].feed(records)
 
     def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
-        """A partition was read to its end. `now_ms`: when a fetch at its high watermark last brought nothing."""
+        """A partition was read to its end. `now_ms`: the time of the last empty fetch at its high watermark."""
         self._tasks[topic, partition].wait(now_ms)
 
     def commit(self, now_ms: int) -> None:
-        """Write what belongs to everything that was fed."""
+        """Write the outputs and state changes of everything that was fed."""
         for task in self._tasks.values():
             task.commit(now_ms)
 
     def times(self, topic: str, partition: int) -> str:
-        """To be kept with the committed position of a partition."""
+        """The stream times to store with the partition's committed offset."""
         return self._tasks[topic, partition].times()
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
@@ -173,9 +173,9 @@ class Engine:
             if join.root is root and not join.repartition:
                 flow.attach(join.step, Joining(join, self._lookup(join, partition)))
             elif join.root is root:
-                behind = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, Aggregation)]
+                later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, Aggregation)]
                 targets = self.partitions[join.repartition]
-                flow.attach(join.step, Carried(join, place, targets, self.write, behind))
+                flow.attach(join.step, Carried(join, place, targets, self.write, later))
         return flow
 
     def _lookup(self, join: JoinPlan, partition: int) -> Lookup:

@@ -1,14 +1,15 @@
-"""What stops a program while it runs."""
+"""The errors that stop a running stream program."""
 
 from __future__ import annotations
 
 from importlib.util import find_spec
 
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.extras import install_command
 
 
 class TaskFailed(MoldauError):
-    """A record that cannot be processed. The text names topic, partition and offset."""
+    """A record cannot be processed. The message gives its topic, partition and offset."""
 
 
 class StateMismatch(MoldauError):
@@ -22,30 +23,30 @@ class StateMismatch(MoldauError):
 
 
 class TopicMissing(MoldauError):
-    """A topic that the program reads is not there."""
+    """An input topic does not exist."""
 
     def __init__(self, topic: str) -> None:
-        super().__init__(f"topic {topic} is not there; `moldau topic create {topic}` makes it")
+        super().__init__(f"topic {topic} does not exist; create it with `moldau topic create {topic}`")
 
 
 class PartitionsDiffer(MoldauError):
-    """Both sides of a join are partitioned by key, but not into the same partitions."""
+    """Both sides of a join are partitioned by key, but are not co-partitioned."""
 
     def __init__(self, join: str, stream: str, streams: int, table: str, tables: int) -> None:
         super().__init__(
-            f"{join}: {stream} has {streams} partitions and {table} {tables}, so that a key is not in the same one. "
-            "Leave out partitioned_by_key= for one of them: the program then moves its records"
+            f"{join}: {stream} has {streams} partitions and {table} has {tables}, so they are not co-partitioned. "
+            "Remove partitioned_by_key= from one of them: the program then repartitions it"
         )
 
 
 class MissingExtra(MoldauError):
-    """The packages that compute are not installed."""
+    """The `streams` extra is not installed."""
 
 
 def need_engine() -> None:
-    """Raise MissingExtra where a program could be written down, but not run."""
+    """Raise MissingExtra unless the packages that run a program are installed."""
     if find_spec("polars") is None or find_spec("numpy") is None:
-        raise MissingExtra("to run, stream programs need polars and numpy: pip install 'moldau[streams]'")
+        raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")
 
 
 class TopicRecreated(MoldauError):
@@ -63,4 +64,4 @@ class Unwritable(MoldauError):
 
 
 class WriteFailed(Exception):
-    """The cluster did not take a record. Nothing is wrong with the program: it goes on from what was committed."""
+    """A write failed for a transient reason. The program resumes from its last commit."""

@@ -1,8 +1,6 @@
 """`col`: row-wise expressions over the fields of a value, named as in polars.
 
-An expression is a small tree that says what to compute; `columns.py` computes it. Building one imports nothing heavy.
-
-Never here: aggregates over many rows (`aggregates.py`).
+An expression is only a syntax tree, so building one does not import polars.
 """
 
 from __future__ import annotations
@@ -13,9 +11,9 @@ from typing import Any
 
 
 class Expr:
-    """A value per row. Made by `col`, operators and the methods below; `&`, `|` and `~` stand for and, or, not.
+    """A value per row, built from `col`, operators and the methods below. Use `&`, `|`, `~` for and, or, not.
 
-    Null spreads as in polars: a comparison with null is null, and a filter drops the row.
+    Nulls propagate as in polars: a comparison with null is null, and a filter drops the row.
     """
 
     def __eq__(self, other: object) -> Expr:  # type: ignore[override]
@@ -96,7 +94,7 @@ class Expr:
 
     @property
     def str(self) -> TextMethods:
-        """What texts can do."""
+        """String operations."""
         return TextMethods(self)
 
 
@@ -113,7 +111,7 @@ class TextMethods:
         return Operation("str.ends_with", (self._text, Literal(suffix)))
 
     def contains(self, part: str) -> Expr:
-        """Whether `part` is in it, letter by letter: no regular expression."""
+        """Whether it contains `part` literally, not as a regular expression."""
         return Operation("str.contains", (self._text, Literal(part)))
 
     def to_lowercase(self) -> Expr:

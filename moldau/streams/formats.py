@@ -1,6 +1,7 @@
-"""Values and keys as bytes: JSON for structs and numbers, plain UTF-8 for text. Also the form of stored state.
+"""Serialization of keys and values: JSON for structs and numbers, UTF-8 for strings.
 
-A batch is decoded in one call where each value stands on one line; else one by one, which finds what is broken.
+A batch is decoded in one call if each value is a single line. Otherwise values are decoded one by one, which also
+identifies the invalid ones.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.schema import Kind, ValueType
+from moldau.streams.schema import PYTHON_TYPES, Kind, ValueType
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 
@@ -22,7 +23,7 @@ _NOT_FINITE_MSGPACK = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 
 
 class Broken(Exception):
-    """The value at `index` of a batch cannot be decoded."""
+    """The value at `index` of a batch cannot be decoded. This class's name appears in dead letter headers."""
 
     def __init__(self, index: int, reason: str) -> None:
         super().__init__(reason)
@@ -39,7 +40,7 @@ class ValueFormat:
         self._is_text = value.type is str
 
     def decode_lines(self, lines: Any, count: int) -> list[Any] | None:
-        """The `count` values that `lines` holds, one on each line; None where one of them is broken or empty."""
+        """Decode `count` values, one per line. Returns None if one is invalid or empty."""
         if self._plain is not None:
             return None
         try:
@@ -52,7 +53,7 @@ class ValueFormat:
         """Raises Broken."""
         if self._plain is None:
             joined = b"\n".join(values)
-            # With as many lines as values each line is one value, whatever is in them.
+            # If there are as many lines as values, no value contains a line feed.
             if joined.count(b"\n") == len(values) - 1 and (found := self.decode_lines(joined, len(values))) is not None:
                 return found
         rows = []
@@ -118,7 +119,7 @@ def named_floats(value: Any) -> Any:
 
 
 def key_of(values: Sequence[Any]) -> bytes:
-    """The record key of a group: a text as it is, anything else as JSON."""
+    """The record key of a group: a string or bytes unchanged, anything else as JSON."""
     if len(values) > 1:
         return to_json(values)
     (value,) = values
@@ -127,9 +128,6 @@ def key_of(values: Sequence[Any]) -> bytes:
     return value.encode() if isinstance(value, str) else to_json(value)
 
 
-_TYPES: dict[Kind, Any] = {Kind.INT: int, Kind.FLOAT: float, Kind.STR: str, Kind.BOOL: bool, Kind.BYTES: bytes}
-
-
 def stored_row(kinds: Sequence[Kind]) -> Any:
     """A type for a row of stored columns, as `msgspec.msgpack.Decoder` takes it."""
-    return tuple[tuple(_TYPES[kind] | None for kind in kinds)]  # type: ignore[misc]
+    return tuple[tuple(PYTHON_TYPES[kind] | None for kind in kinds)]  # type: ignore[misc]

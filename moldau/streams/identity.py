@@ -28,7 +28,7 @@ _FILE_BYTES = 4096
 
 
 class Identity:
-    """Of this process, until `close`."""
+    """This process's transactional id and member id, held until `close`."""
 
     def __init__(self, app: str, directory: str) -> None:
         self._app = app

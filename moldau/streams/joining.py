@@ -1,7 +1,4 @@
-"""A join in one partition: the table's values by key, and the records that look for them.
-
-Never here: how both came into this partition (`moving.py`).
-"""
+"""A stream-table join within one co-partitioned partition."""
 
 from __future__ import annotations
 
@@ -21,28 +18,28 @@ from moldau.streams.stored import Log, marked_read, read_mark
 
 LOOKUP_SHAPE = "values by key"
 _DECODED_MAX = 1 << 17
-_ROWS = 1 << 13  # made into a frame at a time, so that other threads have their turn
+_ROWS = 1 << 13  # rows per frame, so that other threads get the GIL in between
 
 
 class Lookup:
-    """The table's side: the last value of each key."""
+    """The table side: the latest value of each key."""
 
     def __init__(self, plan: JoinPlan) -> None:
         self._format = ValueFormat(plan.what.table.value)
         self._is_nested = plan.what.table.value.is_nested
         self._values: dict[bytes, bytes] = {}
         self._decoded: dict[bytes, Any] = {}  # those that were looked up
-        self.offset = 0  # up to where the table's topic was read
+        self.offset = 0  # the next offset of the table's topic
         self._read: set[int] = set()
         self._expected = -1
 
     @property
     def ready(self) -> bool:
-        """Whether everything is here that the user's topic held when the program began."""
+        """Whether everything that the source topic held at startup is loaded."""
         return len(self._read) == self._expected
 
     def restore(self, log: Log, *, whole: bool) -> None:
-        """Begin with what the table's topic holds. `whole`: that is the user's own, and so all there is."""
+        """Load the table's topic. `whole`: it is the source topic itself, not a copy that may be incomplete."""
         if whole:
             self._expected = 0
         for frame in log.saved.frames if log.saved is not None else ():
@@ -62,7 +59,7 @@ class Lookup:
             partition = marked_read(key)
             if partition is not None:
                 self._read.add(partition)
-                # A process that began before the user's topic got more partitions says fewer.
+                # A process that started before partitions were added reports fewer.
                 self._expected = max(self._expected, int(value or b"-1"))
             elif value is None:
                 self._values.pop(key, None)
@@ -89,7 +86,7 @@ def _frames(pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[pl.DataFrame]:
 
 
 class Joining:
-    """The stream's side: records that came by a topic of the program, or a batch that need not move."""
+    """The stream side: joins records with the table."""
 
     def __init__(self, plan: JoinPlan, lookup: Lookup) -> None:
         self._plan = plan
@@ -98,7 +95,7 @@ class Joining:
         self._missing = (None,) * len(plan.what.table.value.schema)
 
     def matched(self, batch: Batch, rejections: Rejections) -> Batch:
-        """The records with what the table holds for their keys. Records without a key match nothing."""
+        """The records joined with the table's values for their keys. A null key matches nothing."""
         rows, places = [], []
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
         origins = batch.frame[ORIGIN].to_list()

@@ -1,7 +1,7 @@
-"""Fields of flat JSON objects as columns, compiled by numba where it is installed (extra `streams-fast`).
+"""Numba kernels that extract fields of flat JSON objects as columns (the `streams-fast` extra).
 
-Only what is certain is read here: objects on one line each, with plain texts, integers and literals. `project` refuses
-everything else, and the caller decodes those records as a whole. So what it takes must be what msgspec takes too.
+They accept only one-line objects with unescaped strings, plain numbers and literals. For anything else the caller
+decodes whole values. Whatever they accept, msgspec must accept too.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from typing import Any
 import numpy as np
 from numba import njit
 
-# What a field holds; the same numbers stand for what a value is.
+# JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL = 1, 2, 3, 4, 5
 
-_MOST_DIGITS = 18  # of a number; more may leave 64 bits
+_MOST_DIGITS = 18  # more could overflow 64 bits
 _QUOTE, _BACKSLASH, _SPACE, _COMMA, _COLON = 34, 92, 32, 44, 58
 _OPEN, _CLOSE, _LINE, _MINUS, _POINT, _ZERO, _NINE = 123, 125, 10, 45, 46, 48, 57
 _TRUE = np.frombuffer(b"true", np.uint8)
@@ -24,7 +24,7 @@ _NULL = np.frombuffer(b"null", np.uint8)
 
 @njit(cache=True, nogil=True)
 def _text_end(data: Any, at: int) -> int:
-    """Where the text ends that begins at `at`; -1 where it has an escape or a control character."""
+    """The end of the string that starts at `at`; -1 if it has an escape or a control character."""
     while data[at] != _QUOTE:
         if data[at] < _SPACE or data[at] == _BACKSLASH:
             return -1
@@ -34,7 +34,7 @@ def _text_end(data: Any, at: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _after(data: Any, at: int, word: Any) -> int:
-    """The place behind a word; -1 where something else stands."""
+    """The position after `word`; -1 if the data does not match it."""
     for octet in word:
         if data[at] != octet:
             return -1
@@ -66,20 +66,20 @@ def _number(data: Any, at: int) -> Any:
 
 @njit(cache=True, nogil=True)
 def project(
-    data: Any,  # the objects, each with a line feed behind it
-    names: Any,  # of all fields, one behind the other
+    data: Any,  # the objects, each followed by a line feed
+    names: Any,  # all field names, concatenated
     name_ends: Any,
     kinds: Any,
-    places: Any,  # of each field: its column among the integers or texts; -1: it is only checked
+    places: Any,  # per field: its integer or string column, or -1 to only validate it
     integers: Any,  # [column, record]
-    begins: Any,  # of texts in the data: [column, record]
+    begins: Any,  # string positions in the data: [column, record]
     ends: Any,
 ) -> bool:
-    """Fill the columns; False where a record is not certain to be valid. Every field has to be there once."""
+    """Fill the columns. Returns False if a record may be invalid. Every field must occur exactly once."""
     fields = len(kinds)
     at, count = 0, integers.shape[1]
     for record in range(count):
-        # No line feed is passed but at a record's end, so that nothing behind the data is read.
+        # Every scan stops at a line feed, so nothing past the end of the data is read.
         if data[at] != _OPEN:
             return False
         at += 1
@@ -153,7 +153,7 @@ def project(
 
 @njit(cache=True, nogil=True)
 def gather(data: Any, begins: Any, ends: Any, texts: Any, text_ends: Any) -> None:
-    """Copy the texts of a column side by side."""
+    """Copy the strings of a column into one contiguous buffer."""
     to = 0
     for record in range(len(begins)):
         for at in range(begins[record], ends[record]):

@@ -1,9 +1,7 @@
-"""Records of a batch as columns, compiled by numba where it is installed (extra `streams-fast`).
+"""Numba kernels that decode a record batch into columns (the `streams-fast` extra).
 
-One pass over a batch's records copies keys and values side by side, each value on a line of its own, so that no Python
-object is made per record. `records.py` does the same record by record where numba is missing.
-
-Compiled code is cached by numba, beside this file or in the user's cache folder.
+One pass copies keys and values into contiguous buffers, one value per line, without a Python object per record. Numba
+caches the compiled code beside this file or in the user's cache directory.
 """
 
 from __future__ import annotations
@@ -39,7 +37,7 @@ def _varint(data: Any, at: int, end: int) -> Any:
 def read_records(
     data: Any,
     count: int,
-    place: Any,  # of the next record, of the next key byte, of the next value byte
+    place: Any,  # indexes of the next record, key byte and value byte
     keys: Any,
     key_ends: Any,
     key_there: Any,
@@ -49,9 +47,9 @@ def read_records(
     timestamps: Any,
     offsets: Any,
 ) -> int:
-    """Append `count` records to the columns; how many values hold a line feed, or -1 where the data is broken.
+    """Append `count` records to the columns. Returns how many values contain a line feed, or -1 for corrupt data.
 
-    Times and offsets are those in the batch: deltas.
+    Timestamps and offsets are the batch's deltas.
     """
     at, end, broken_lines = 0, len(data), 0
     record, key_at, value_at = place[0], place[1], place[2]

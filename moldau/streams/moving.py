@@ -1,6 +1,6 @@
-"""Records on their way to the partition of another key: parts of groups, whole records for joins, and tables.
+"""Writers of repartition topics: partial aggregates, stream records for joins, and copies of tables.
 
-With them goes the time of the source partition, told to every target partition when it may close a window there.
+Each source partition also broadcasts its stream time to all target partitions whenever that may close a window.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from moldau.streams.stored import NO_KEY, CarriedRecord, PartsFormat, encode_car
 from moldau.streams.stream_time import Progress
 from moldau.streams.topology import Group
 
-# Who was started anew hears of every source again within this time.
+# Stream time is repeated at this interval, for targets that have restarted.
 _AGAIN_MS = 10_000
 
 Dropped = Callable[[str, int], None]
 
 
 class Times:
-    """Tells the partitions of a topic how far a source partition is."""
+    """Broadcasts a source partition's stream time to all partitions of a repartition topic."""
 
     def __init__(
         self, topic: str, source: tuple[int, int], targets: int, groups: Iterable[Group], write: Write
     ) -> None:
         self._topic = topic
-        self._source = source  # partition, and of how many
+        self._source = source  # partition and partition count
         self._targets = targets
         self._groups = [group for group in groups if group.window is not None]
         self._write = write
@@ -57,7 +57,7 @@ class Times:
 
 
 class Parts:
-    """An aggregation whose groups move."""
+    """Sends partial aggregates to the partition that owns their key."""
 
     def __init__(self, plan: TablePlan, source: tuple[int, int], targets: int, write: Write, *, separate: bool) -> None:
         self._separate = separate
@@ -81,13 +81,13 @@ class Parts:
 
     def _merged(self) -> pl.DataFrame:
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
-            with suppress(Exception):  # the table meets the error again, and finds the part at fault
+            with suppress(Exception):  # the table hits the error again and finds the failing part
                 return self.aggregator.merge(self._new)
         return pl.concat(self._new)
 
 
 class Carried:
-    """Records that move to the partition of a table's key."""
+    """Sends stream records to the partition that owns their join key."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class Carried:
 
 
 class TableCopy:
-    """A partition of a user's table, copied to where the join looks for its keys."""
+    """Copies a partition of a table's source topic to the join's co-partitioned topic."""
 
     def __init__(self, plan: JoinPlan, source: tuple[int, int], targets: int, write: Write, dropped: Dropped) -> None:
         self._plan = plan
@@ -164,7 +164,7 @@ class TableCopy:
                 ) from error
 
     def read_to_the_end(self) -> None:
-        """The joins may begin, as far as this partition is concerned."""
+        """Tell every target partition that this source partition is fully copied, so that joins may start."""
         if not self._marked:
             self._marked = True
             for target in range(self._targets):

@@ -1,4 +1,4 @@
-"""Settings of a program that are not its Kafka client's. They have Kafka Streams' names where it has them."""
+"""A stream program's own settings, with Kafka Streams' names where they exist."""
 
 from __future__ import annotations
 
@@ -18,35 +18,35 @@ class Options:
         "commit.interval.ms",
         COMMIT_INTERVAL_MS,
         at_least=1,
-        doc="How often outputs, state and positions are committed.",
+        doc="How often outputs, state and offsets are committed.",
     )
     purge_interval_ms: int = option(
         "repartition.purge.interval.ms",
         30_000,
         at_least=1,
-        doc="How often records that were read are deleted from the program's repartition topics.",
+        doc="How often consumed records are deleted from the program's repartition topics.",
     )
     application_server: str = option(
         "application.server",
         "",
-        doc="HOST:PORT where the program's other processes reach the queries of this one. Default: where it listens.",
+        doc="HOST:PORT at which the program's other processes can query this one. Default: the HTTP listener.",
     )
     state_dir: str = option(
         "state.dir",
         "",
-        doc="Where snapshots of the state are kept, in a directory for each program. "
-        "Default: $XDG_STATE_HOME/moldau/streams, which is ~/.local/state/moldau/streams for most people.",
+        doc="The directory for state snapshots, with a subdirectory per program. "
+        "Default: $XDG_STATE_HOME/moldau/streams, usually ~/.local/state/moldau/streams.",
     )
     snapshot_interval_ms: int = option(
         "moldau.snapshot.interval.ms",
         60_000,
         at_least=0,
         at_most=LONG_MAX,
-        doc="How often state that has changed is saved to `state.dir`, at most; 0: never.",
+        doc="The minimum time between snapshots of changed state in `state.dir`; 0 disables snapshots.",
     )
 
     def directory(self, app: str, environment: Mapping[str, str] = os.environ) -> str:
-        """Where the snapshots of a program are."""
+        """The snapshot directory of a program."""
         return os.path.join(self.state_dir or _default_state_dir(environment), app)
 
 

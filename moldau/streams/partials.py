@@ -1,8 +1,8 @@
-"""Aggregates on columns: parts of a group per batch, parts merged, and the result of them.
+"""Partial aggregates ("parts"): computed per batch, merged, and finished into results.
 
     rows -> partial -> merge, merge, ... -> finish
 
-Every order and every batching gives the same parts, but for the rounding of sums of floats.
+The result does not depend on order or batching, except for the rounding of float sums.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from moldau.streams.topology import KEY_FIELD, WINDOW_END, WINDOW_START, Aggrega
 
 WINDOW = "\0window"
 NO_WINDOW = 0
-# Parts on their way to the state also say how many records they hold, and where the first of them was read.
+# Until they are merged into the state, parts carry their record count and the location of their first record.
 RECORDS = "\0records"
 PARTITION = "\0partition"
 OFFSET = "\0offset"
@@ -37,7 +37,7 @@ _NOTHING = np.empty(0, np.uint32)
 
 
 class Part(NamedTuple):
-    """A column of the parts: how it is computed from rows, and how two are merged."""
+    """A column of partial aggregates: how it is computed from rows, and how two are merged."""
 
     name: str
     kind: Kind
@@ -46,7 +46,7 @@ class Part(NamedTuple):
 
 
 class Partials(NamedTuple):
-    """What one batch gave: a row per group and window with RECORDS and ORIGIN, and the origins of what is left out."""
+    """The parts of one batch, a row per group and window with RECORDS and ORIGIN, and the dropped records' origins."""
 
     frame: pl.DataFrame
     late: npt.NDArray[np.uint32]
@@ -55,7 +55,7 @@ class Partials(NamedTuple):
 
 
 class Aggregator:
-    """The columns of one aggregation."""
+    """Computes, merges and finishes the parts of one aggregation."""
 
     def __init__(self, what: Aggregation) -> None:
         self.what = what
@@ -71,7 +71,7 @@ class Aggregator:
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
         exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
         self._fields = list(dict.fromkeys(field for expr in exprs for field in fields_of(expr)))
-        # The aggregates read the value's fields, which a group's name may hide: group columns come under a prefix.
+        # Group columns get a prefix, because a group's name may equal a field that an aggregate reads.
         self._by = {f"\0by_{name}": expr for name, expr in what.group.by.items()}
         self._computed = [
             to_polars(expr, what.of.schema).alias(name)
@@ -81,7 +81,7 @@ class Aggregator:
 
     @property
     def shape(self) -> str:
-        """What stored parts depend on: with another shape they cannot be read on."""
+        """The state schema. It is stored, and state with another schema cannot be restored."""
         what = self.what
         groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
         window = f" in {what.group.window!r}" if what.group.window is not None else ""
@@ -102,7 +102,7 @@ class Aggregator:
 
     @property
     def columns_shape(self) -> str:
-        """The shape with the kinds of its columns, which a snapshot depends on too."""
+        """The state schema with its column types, which a snapshot also depends on."""
         return f"{self.shape} as ({', '.join(kind.value for kind in self.kinds)})"
 
     def partial(self, batch: Batch, *, separate: bool = False) -> Partials:
@@ -110,7 +110,7 @@ class Aggregator:
 
         `separate`: one part for each record, so that a merge that fails can name the record.
         """
-        # A call of polars takes as long as a thousand rows: what a batch does not need is not called.
+        # A polars call costs as much as a thousand rows, so unnecessary calls are avoided.
         if self.what.reduces:
             batch = batch.copied()  # the function may change its arguments
         given = batch.with_fields(self._fields)
@@ -149,7 +149,7 @@ class Aggregator:
         return any(each.max(initial=0) > _HUGE_SUM or each.min(initial=0) < -_HUGE_SUM for each in sums)
 
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
-        """The columns that say of which group each row is."""
+        """The grouping columns."""
         if not self._by:
             return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
         computed = frame.select(self._computed) if self._computed else frame
@@ -171,7 +171,7 @@ class Aggregator:
         return merged
 
     def finish(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """The results, as the table's value has them, in a fixed order."""
+        """The result rows, in a deterministic order."""
         what = self.what
         ends: list[pl.Expr] = []
         if what.group.window is not None:

@@ -1,7 +1,4 @@
-"""What a program needs of the cluster: topics to read, and topics of its own.
-
-Topics of a program are named after it and the table they belong to, as Kafka Streams names them.
-"""
+"""The execution plan of a program: its input topics and internal topics, named as in Kafka Streams."""
 
 from __future__ import annotations
 
@@ -13,7 +10,7 @@ from moldau.streams.topology import Aggregation, Join, Source, Step, steps
 
 @dataclass(frozen=True, slots=True)
 class TablePlan:
-    """One aggregation. `repartition` is empty where each group is in one partition already."""
+    """One aggregation. `repartition` is empty if the input is already partitioned by group."""
 
     root: Step  # the source or join before it
     step: Step
@@ -25,10 +22,10 @@ class TablePlan:
 
 @dataclass(frozen=True, slots=True)
 class JoinPlan:
-    """One join. Each side moves to the partition of its key, unless it is known to be there already.
+    """One join. Each side is repartitioned by key unless it is known to be partitioned that way.
 
-    `repartition` is how the stream moves, empty where it does not. `table` is where the table's values are looked up: a
-    copy, or with `copied` False the user's own topic.
+    `repartition` is the stream's repartition topic, or empty. `table` is the topic used for lookups: an internal copy
+    if `copied`, else the source topic.
     """
 
     root: Step
@@ -41,13 +38,11 @@ class JoinPlan:
 
     @property
     def waiting(self) -> str:
-        """The topic that is not read before the table was."""
+        """The topic that is not consumed until the table is loaded."""
         return self.repartition or self.source
 
 
 class Plan:
-    """See the module."""
-
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
         self.sources: dict[str, list[Step]] = {}
@@ -64,7 +59,7 @@ class Plan:
 
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
-        """The users' topics that are read as tables."""
+        """The source topics that are copied for joins."""
         found: dict[str, list[JoinPlan]] = {}
         for join in self.joins.values():
             if join.copied:
@@ -73,14 +68,14 @@ class Plan:
 
     @property
     def inputs(self) -> list[str]:
-        """Every topic whose partitions are shared out among the program's processes."""
+        """The topics that the consumer group subscribes to."""
         joins = [topic for join in self.joins.values() for topic in (join.table, join.repartition) if topic]
         tables = [table.repartition for table in self.tables.values() if table.repartition]
         return list(dict.fromkeys([*self.sources, *self.table_sources, *joins, *tables]))
 
     @property
     def own_topics(self) -> list[str]:
-        """The topics that the program creates for itself."""
+        """The internal topics."""
         own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
         return [topic for topic in own if topic]
@@ -93,9 +88,9 @@ class Plan:
         return root.what
 
     def _add(self, step: Step, root: Step, source: str, *, by_key: bool) -> None:
-        """Plan what is behind `step`, whose records come from `root` by the topic `source`.
+        """Plan the steps after `step`, whose records come from `root` through the topic `source`.
 
-        `by_key`: each of them is in the partition of its key.
+        `by_key`: the records are partitioned by their key.
         """
         for following in step.next:
             what = following.what
@@ -112,9 +107,9 @@ class Plan:
 
     def _join(self, step: Step, what: Join, root: Step, source: str, *, by_key: bool) -> JoinPlan:
         topic = what.table.topic
-        # A topic that streams are made of too is read as those need it, and the table from a copy.
+        # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
-        # Who joins without moving waits for the table; whoever copies the table must not wait for anybody.
+        # A join without repartitioning waits for the table, so the task that copies the table must not be one.
         stays = what.on is None and by_key and not (copied and topic in self.sources)
         repartition = "" if stays else f"{self.app}-{what.name}-repartition"
         table = f"{self.app}-{what.name}-table" if copied else topic

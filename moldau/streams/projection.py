@@ -1,6 +1,6 @@
-"""Reads only the fields that a program's expressions use, where no step needs whole values.
+"""Projection pushdown: reads only the JSON fields that expressions use, if no step needs whole values.
 
-The columns are those that decoding whole values gives: what `json_kernels.py` is not certain of is left to the caller.
+The columns equal those from decoding whole values. Anything the kernels do not accept is left to the caller.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from moldau.streams.expressions import Expr, fields_of
 from moldau.streams.schema import Kind, ValueType
 from moldau.streams.topology import Aggregation, Filter, Source, Step
 
-_MOST_FIELDS = 60  # those seen are bits of a number
+_MOST_FIELDS = 60  # the fields seen are bits of one integer
 _LONGEST_PAUSE = 64  # batches
 
 _INTEGER, _TEXT = Kind.INT, Kind.STR
 
 
 class Projection:
-    """See the module. Made by `projection_of`."""
+    """Created by `projection_of`."""
 
     def __init__(self, value: ValueType, needed: Iterable[str], kernels: ModuleType) -> None:
         kinds = {int: kernels.INTEGER, str: kernels.TEXT, float: kernels.FRACTION, bool: kernels.LITERAL}
@@ -42,8 +42,8 @@ class Projection:
         self._pause = self._paused = 0
 
     def read(self, lines: Any, count: int) -> dict[str, pl.Series] | None:
-        """The needed fields of `count` values, one on each line; None where a value is not certain to be valid."""
-        if self._paused:  # most values are not of this kind: trying each time would cost more than it gives
+        """The needed fields of `count` values, one per line. Returns None if a value may be invalid."""
+        if self._paused:  # back off after failures: trying every batch would cost more than it saves
             self._paused -= 1
             return None
         found = self._read(np.frombuffer(lines, np.uint8), count)
@@ -77,7 +77,7 @@ class Projection:
 
 
 def projection_of(root: Step) -> Projection | None:
-    """For the steps behind a source; None where they need whole values, or values are not flat."""
+    """The projection for a source's steps; None if they need whole values, or the values are not flat."""
     kernels = _kernels()
     needed = _needed(root)
     assert isinstance(root.what, Source)
@@ -91,15 +91,15 @@ def projection_of(root: Step) -> Projection | None:
 
 
 def _needed(step: Step) -> list[str] | None:
-    """The fields that the steps behind one read; None where one takes whole values."""
+    """The fields that the steps after `step` read; None if one needs whole values."""
     found: list[str] = []
     for following in step.next:
         what = following.what
         if isinstance(what, Filter) and isinstance(what.predicate, Expr):
-            behind = _needed(following)
-            if behind is None:
+            later = _needed(following)
+            if later is None:
                 return None
-            found += [*fields_of(what.predicate), *behind]
+            found += [*fields_of(what.predicate), *later]
         elif isinstance(what, Aggregation) and not what.reduces:
             exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
             found += [name for expr in exprs for name in fields_of(expr)]

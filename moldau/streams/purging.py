@@ -1,6 +1,6 @@
-"""Deletes what the program wrote into its repartition topics and has read since: nobody ever reads it again.
+"""Deletes consumed records from repartition topics.
 
-Such topics keep their records without a time limit, because a program may be away for long.
+These topics have unlimited retention, because a program may be stopped for a long time.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Partition = tuple[str, int]
 
 
 class Purging:
-    """Works every `interval_ms` from `start` to `close`, on a thread. `committed`: positions that were committed."""
+    """Purges on a thread every `interval_ms`, from `start` to `close`. `committed` returns the committed offsets."""
 
     def __init__(
         self, connection: Connection, committed: Callable[[], Mapping[Partition, int]], interval_ms: int
@@ -37,12 +37,12 @@ class Purging:
         self._thread.start()
 
     def close(self) -> None:
-        """Delete for the last time: a program that runs once a day deletes too."""
+        """Purge once more and stop, so that short runs purge too."""
         self._closing.set()
         self._thread.join(_LAST_S)
 
     def purge(self) -> None:
-        """Delete what is below the committed positions. Raises MoldauError."""
+        """Delete the records before the committed offsets. Raises MoldauError."""
         new = {place: offset for place, offset in self._committed().items() if offset > self._done.get(place, 0)}
         if new:
             delete_records(self._connection, new)
@@ -58,4 +58,4 @@ class Purging:
             except MoldauError as error:
                 if str(error) != said:
                     said = str(error)
-                    logger.warning("records that were read stay in the program's repartition topics: %s", said)
+                    logger.warning("cannot purge consumed records from the repartition topics: %s", said)

@@ -1,8 +1,7 @@
-"""Tables of a running program, asked from Python or over HTTP.
+"""Interactive queries: the tables of a running program, from Python or over HTTP.
 
-A view holds what this process computes: its share of the partitions, as of the last commit. Over HTTP each process
-answers for the whole table, and asks the others for their part. Frames are never changed once they are made, so that a
-query needs no lock.
+A view covers this process's partitions as of the last commit. Over HTTP, any process serves the whole table by querying
+the others. Frames are immutable, so queries need no lock.
 """
 
 from __future__ import annotations
@@ -24,25 +23,25 @@ from moldau.worker.http import Refused, Reply, Request, Route, route
 from moldau.worker.metrics import CONTENT_TYPE, Metrics, Sample
 
 MOST_ROWS = 10_000
-_NEVER = 1 << 62  # behind every window
+_NEVER = 1 << 62  # after every window
 _Milliseconds = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
 
 Row = dict[str, Any]
 
 
 class TableView:
-    """One table. `engine` gives the engine that runs now, or None."""
+    """One table. `engine` returns the running engine, or None."""
 
     def __init__(self, engine: Callable[[], Engine | None], name: str) -> None:
         self._engine = engine
         self._name = name
 
     def windows(self) -> list[int]:
-        """Where the windows begin that can be asked for, in ms."""
+        """The start times of the queryable windows, in ms."""
         return sorted({window for table in self._tables() for window in table.state.windows()})
 
     def closed(self) -> int | None:
-        """Where the last window begins whose result is final; None before there is one."""
+        """The start of the last closed window, or None."""
         before = self.closed_before()
         return next((window for window in reversed(self.windows()) if window < before), None)
 
@@ -51,11 +50,11 @@ class TableView:
         return min((table.closed_before for table in self._tables() if not table.is_idle), default=_NEVER)
 
     def partitions(self) -> list[int]:
-        """Those that this process has."""
+        """The partitions assigned to this process."""
         return sorted(table.partition for table in self._tables())
 
     def get(self, *group: Any, window: int | None = None) -> Row | None:
-        """The row of a group, or None; with windows, of the one that begins at `window`, or of the latest."""
+        """The row of a group, or None. `window` is a window's start; by default the latest window."""
 
         def is_wanted(names: Sequence[str]) -> pl.Expr:
             return pl.all_horizontal(pl.col(name) == each for name, each in zip(names, group, strict=True))
@@ -68,9 +67,9 @@ class TableView:
         return next((_readable(row) for frame in found for row in frame.to_dicts()), None)
 
     def rows(self, window: int | None = None, *, by: str = "", first: int = 100) -> list[Row]:
-        """The rows of a window, or of a table without windows: the `first` by the column `by`, the greatest first.
+        """The `first` rows of a window, or of a table without windows, in descending order of column `by`.
 
-        Raises ValueError for a column that is not there.
+        Raises ValueError for an unknown column.
         """
         start = self._latest() if window is None else window
         found: list[Row] = []
@@ -78,7 +77,7 @@ class TableView:
             frame = table.aggregator.finish(table.state.window(start))
             if by in frame.columns:
                 frame = frame.sort(by, descending=True, nulls_last=True, maintain_order=True)
-            if not by or by in frame.columns:  # a table may have millions: only these become objects
+            if not by or by in frame.columns:  # a table may have millions of rows: convert only these
                 frame = frame.head(first)
             found += [_readable(row) for row in frame.to_dicts()]
         if by:
@@ -138,7 +137,7 @@ def http_routes(engine: Callable[[], Engine | None], metrics: Metrics, peers: Pe
 
 
 class TableQuery:
-    """A question about a whole table, whichever processes have its partitions."""
+    """A query of a whole table, across all processes."""
 
     def __init__(self, engine: Engine, name: str, peers: Peers | None) -> None:
         self._view = TableView(lambda: engine, name)
@@ -166,7 +165,7 @@ class TableQuery:
         raise Refused(404, f"{self._plan.what.name} has no row {key}{f' in window {start}' if start else ''}")
 
     def share(self, query: Mapping[str, str]) -> Share:
-        """What this process has. `query` is what `rows` and `row` ask for."""
+        """This process's part of the response to a query from `rows` or `row`."""
         view, window, first = self._view, _start(query.get("window", "0")), _first(query.get("first", "0"))
         if "key" in query:
             row = view.get(*_key(query["key"], list(self._plan.what.group.kinds.values())), window=window)
@@ -180,7 +179,7 @@ class TableQuery:
         return Share(own, view.partitions(), view.windows(), view.closed_before(), found)
 
     def _window(self, text: str) -> int:
-        """`latest` or nothing: the newest; `closed`: the last final one; or where it begins, in ms."""
+        """Resolve `latest` (the default), `closed` or a time in ms to a window's start."""
         if text not in ("", "latest", "closed"):
             return _start(text)
         if self._plan.what.group.window is None and text != "closed":
@@ -196,13 +195,13 @@ class TableQuery:
         return closed
 
     def _partition(self, group: Sequence[Any]) -> int | None:
-        """Where a group is; None where only those who have the partitions know."""
+        """The partition of a group, or None if it cannot be computed from the key."""
         is_exact = all(isinstance(each, str | int) for each in group)  # other values may be written in several ways
         key = key_of(group) if self._plan.repartition and is_exact else b""
         return partition_of(key, self._partitions) if key else None
 
     def _shares(self, asked: Mapping[str, str], partition: int | None = None) -> list[Share]:
-        """The answers of those who have one partition, or all. Raises Refused where some partition is nowhere."""
+        """The responses of the owners of one partition, or of all. Fails with 503 unless each has exactly one owner."""
         wanted = set(range(self._partitions)) if partition is None else {partition}
         shares = [self.share(asked)]
         missing = wanted.difference(shares[0].partitions)
@@ -217,7 +216,7 @@ class TableQuery:
 
 
 def counted(engine: Callable[[], Engine | None], program: str) -> Metrics:
-    """What a program tells Prometheus."""
+    """The program's Prometheus metrics."""
     metrics = Metrics()
 
     def fed() -> Iterator[Sample]:
@@ -240,7 +239,7 @@ def _order(row: Row, by: str) -> tuple[bool, Any]:
 
 
 def _start(text: str) -> int:
-    """Where a window begins."""
+    """Parse a window's start."""
     try:
         return msgspec.json.decode(text, type=_Milliseconds)
     except msgspec.DecodeError:
@@ -254,7 +253,7 @@ def _first(text: str) -> int:
 
 
 def _key(text: str, kinds: Sequence[Kind]) -> tuple[Any, ...]:
-    """A key as it stands in topics: a text as it is, anything else as JSON."""
+    """Parse a key in its record format: a string unchanged, anything else as JSON."""
     if list(kinds) == [Kind.STR]:
         return (text,)
     try:

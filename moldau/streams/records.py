@@ -1,6 +1,6 @@
-"""Fetched batches as columns for the engine: by `kernels.py` where numba is installed, else record by record.
+"""Decodes fetched record batches into columns: with numba kernels if installed, else record by record.
 
-Values lie side by side, each on a line of its own: JSON is decoded from there in one call.
+The kernels put one value on each line of a buffer, so that JSON is decoded in one call.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Records:
         return Records(self.keys[at], self.values[at], self.timestamps[at], self.offsets[at])
 
     def only(self, places: Sequence[int]) -> Records:
-        """Those at some places."""
+        """The records at the given indexes."""
         values = self.values
         at = np.asarray(places, dtype=np.int64)
         return Records(self.keys[at], [values[place] for place in places], self.timestamps[at], self.offsets[at])
@@ -112,7 +112,7 @@ def _compiled(part: Part, kernels: ModuleType) -> Records:
             offsets,
         )
         if found < 0:
-            raise CorruptData(f"a record of the batch at offset {batch.base_offset} is broken")
+            raise CorruptData(f"a record of the batch at offset {batch.base_offset} is corrupt")
         with_lines += found
         of_batch = slice(first, int(place[0]))
         offsets[of_batch] += batch.base_offset

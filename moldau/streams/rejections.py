@@ -1,4 +1,4 @@
-"""Records that are in no result: counted once each, and handled as their stream's `errors` and `dead_letters` say."""
+"""Dropped and failed records: each is counted once, and handled as its stream's `errors` and `dead_letters` say."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ Places = npt.NDArray[np.uint32]
 
 
 class Write(Protocol):
-    """Write a record; `partition` -1 leaves the choice to the key. `written` is told its offset, before the commit.
+    """Write a record. `partition` -1 partitions by key. `written` receives the offset before the commit.
 
-    Raises Unwritable for a record that the broker will never accept, and WriteFailed for what may pass.
+    Raises Unwritable for a record that the broker will never accept, and WriteFailed for a transient error.
     """
 
     def __call__(
@@ -62,7 +62,7 @@ class Original(NamedTuple):
 
 
 class Policy:
-    """What one stream does with a record that fails."""
+    """A stream's policy for records that fail."""
 
     def __init__(self, source: Source, write: Write, dropped: Counter[str], clock: Clock) -> None:
         self.source = source
@@ -77,12 +77,12 @@ class Policy:
         self.dead_letter(record, type(error).__name__, str(error))
 
     def dead_letter(self, record: Original, exception: str, message: str) -> None:
-        """Write a record to the dead letters, if there are any, with the headers that Kafka Streams gives it."""
+        """Write a record to the dead letter topic, if there is one, with Kafka Streams' headers."""
         if self.source.dead_letters is None:
             return
         if self.source.dead_letters == self.source.topic:
             raise TaskFailed(
-                f"{_where(record)}: {message}; its dead letter would be read again for ever, "
+                f"{_where(record)}: {message}; its dead letter would be read again forever, "
                 "so dead_letters= must name another topic than the stream's own"
             )
         told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
@@ -99,7 +99,7 @@ class Policy:
 
 
 class Rejections:
-    """For the records of one batch. A record counts once, however many branches or parts of it are left out."""
+    """The dropped records of one batch. A record counts once, however many branches drop it."""
 
     def __init__(self, policy: Policy, count: int, original: Callable[[int], Original]) -> None:
         self.original = original
@@ -128,7 +128,7 @@ class Rejections:
             self._policy.dead_letter(self.original(place), "FutureTimestamp", message)
 
     def attempt(self, batch: Batch, compute: Callable[[Batch], T]) -> Iterator[T]:
-        """The results of a computation without side effects. If it raises, halving finds the records at fault."""
+        """Run a computation that has no side effects. If it raises, bisect the batch to find the failing records."""
         try:
             result = compute(batch)
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything

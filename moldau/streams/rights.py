@@ -1,4 +1,4 @@
-"""The rights that a stream program needs."""
+"""The ACLs that a stream program needs."""
 
 from __future__ import annotations
 

@@ -1,16 +1,18 @@
-"""A program as a process: its worker, signals that end it, and the HTTP listener that answers queries."""
+"""Runs a program as a process: the worker, signal handling, and the HTTP listener for queries."""
 
 from __future__ import annotations
 
 import errno
 import logging
+from collections.abc import Callable
 from dataclasses import replace
 
 from moldau.client.config import Connection, split_address
 from moldau.client.wire_admin import classic_members
 from moldau.core.base.memory import keep_freed_memory
-from moldau.streams.app import App
+from moldau.streams.engine import Engine
 from moldau.streams.peers import Peers, reachable
+from moldau.streams.plan import Plan
 from moldau.streams.purging import Purging
 from moldau.streams.queries import counted, http_routes
 from moldau.streams.worker import Worker
@@ -22,22 +24,25 @@ logger = logging.getLogger("moldau.streams")
 HTTP_ADDRESS = "127.0.0.1:8084"
 
 
-def run(app: App, connection: Connection, http: str | None = None, *, once: bool = False) -> None:
-    """Until SIGTERM or Ctrl-C, or with `once` until everything was read.
-
-    `http`: where queries are answered; "" nowhere, None at 8084 or any free port. Raises what `Worker.run` raises, and
-    OSError where the address cannot be had.
-    """
+def run(
+    plan: Plan,
+    attach: Callable[[Callable[[], Engine | None]], None],
+    connection: Connection,
+    http: str | None = None,
+    *,
+    once: bool = False,
+) -> None:
+    """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound."""
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
     stopping = Stopping()
-    worker = Worker(app, connection, stopping, once=once)
-    app.attach(lambda: worker.engine)
-    listener = None if http == "" else _listener(app.name, worker, http)
+    worker = Worker(plan, connection, stopping, once=once)
+    attach(lambda: worker.engine)
+    listener = None if http == "" else _listener(plan.app, worker, http)
     if listener is not None:
         if not worker.options.application_server:
             worker.options = replace(worker.options, application_server=reachable(listener.address))
         listener.start()
-        logger.info("%s answers queries at http://%s/", app.name, listener.address)
+        logger.info("%s answers queries at http://%s/", plan.app, listener.address)
     purging = Purging(worker.connection, worker.read_for_good, worker.options.purge_interval_ms)
     purging.start()
     try:
@@ -58,4 +63,4 @@ def _listener(app: str, worker: Worker, http: str | None) -> HttpListener:
     except OSError as error:
         if http is not None or error.errno != errno.EADDRINUSE:
             raise
-        return HttpListener(host, 0, routes)  # another process of the program has the usual one
+        return HttpListener(host, 0, routes)  # another process of the program has the default port

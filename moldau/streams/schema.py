@@ -1,6 +1,6 @@
-"""What a stream's values look like to expressions: fields and their kinds, and the kind an expression gives.
+"""The field types of a stream's values, and type checking of expressions.
 
-Checked when the program is built, so that a misspelt field is an error before anything runs. Imports nothing heavy.
+Checks run when the program is built, so a misspelt field fails before anything runs. Does not import polars.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ import msgspec
 
 from moldau.streams.expressions import Column, Expr, Literal, Operation
 
-TEXT_FIELD = "value"  # what a plain text or number is called in expressions
+TEXT_FIELD = "value"  # the field name of a plain string or number in expressions
 
 
 class Kind(Enum):
-    """What a column can hold. OTHER is for Python functions only."""
+    """A column's type. Only Python functions can use OTHER."""
 
     INT = "int"
     FLOAT = "float"
@@ -32,6 +32,7 @@ class Kind(Enum):
 
 
 _KINDS = {int: Kind.INT, float: Kind.FLOAT, str: Kind.STR, bool: Kind.BOOL, bytes: Kind.BYTES}
+PYTHON_TYPES: dict[Kind, Any] = {kind: python_type for python_type, kind in _KINDS.items()}
 _NUMBERS = (Kind.INT, Kind.FLOAT)
 
 Schema = Mapping[str, Kind]
@@ -67,7 +68,7 @@ def value_type(kind: Any) -> ValueType:
         return ValueType(kind, {field.name: _kind(field.type) for field in msgspec.structs.fields(kind)})
     if kind in _KINDS:
         return ValueType(kind, {TEXT_FIELD: _KINDS[kind]})
-    raise TypeError(f"a value is a msgspec.Struct, str, bytes, int, float or bool, not {kind!r}")
+    raise TypeError(f"the value type must be a msgspec.Struct, str, bytes, int, float or bool, not {kind!r}")
 
 
 def _kind(annotation: Any) -> Kind:
@@ -80,18 +81,18 @@ def _kind(annotation: Any) -> Kind:
 
 
 def kind_of(expr: Expr, schema: Schema) -> Kind:
-    """What an expression gives. Raises ValueError for a field that is not there, TypeError for what cannot be."""
+    """The type of an expression. Raises ValueError for an unknown field, TypeError for a type error."""
     if isinstance(expr, Column):
         if expr.name not in schema:
-            raise ValueError(f"there is no field {expr.name!r}; there is {', '.join(schema)}")
+            raise ValueError(f"there is no field {expr.name!r}; the fields are {', '.join(schema)}")
         if schema[expr.name] is Kind.OTHER:
-            raise TypeError(f"the field {expr.name!r} is no plain value: use a Python function for it")
+            raise TypeError(f"the field {expr.name!r} has a type that expressions cannot use: use a Python function")
         return schema[expr.name]
     if isinstance(expr, Literal):
         return _KINDS.get(type(expr.value), Kind.OTHER)
     if isinstance(expr, Operation):
         return _operation(expr, schema)
-    raise TypeError(f"{expr!r} is no expression")
+    raise TypeError(f"{expr!r} is not an expression")
 
 
 def _operation(expr: Operation, schema: Schema) -> Kind:

@@ -1,15 +1,15 @@
-r"""A snapshot: the state of a table or of a join's table in one partition, in a file of this machine.
+r"""The snapshot file: the state of one partition of a table or of a join's table, on local disk.
 
-With it a restart reads the changelog from the snapshot's offset on, not from its beginning.
+A restart then reads the changelog from the snapshot's offset instead of from the beginning.
 
     magic     8 bytes
     blocks    each: its length (u64) and the CRC-32C of its data (u32), both big-endian, then the data
-      first   what the snapshot is of, a `Header` in msgpack
+      first   the `Header`, in msgpack
       others  the rows, each block an Arrow file
     end       a block of length 0
 
-A snapshot is written beside the old one, synced, and renamed to its name. So a crash leaves the old or the new one
-whole; what a disk damages later, the checksums show.
+A snapshot is written to a temporary file, synced and renamed, so a crash leaves the old or the new one intact.
+Checksums detect later corruption.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from moldau.streams.state_dir import TEMPORARY
 
 _MAGIC = b"MOLDSNP1"
 _BLOCK = struct.Struct(">QI")
-_BLOCK_BYTES = 16 << 20  # of rows, about: writing needs not much more memory than this
+_BLOCK_BYTES = 16 << 20  # approximate; bounds the memory that writing needs
 
 
 class Header(msgspec.Struct, frozen=True):
-    """`offset`: which records of the changelog may be missing: from there on. `times`: as there, or empty."""
+    """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty."""
 
     topic: str
     partition: int
@@ -46,7 +46,7 @@ class Header(msgspec.Struct, frozen=True):
 
 
 class Snapshot(NamedTuple):
-    """What is to be saved. `frames` gives the rows, and may be called on another thread."""
+    """State to save. `frames` returns the rows and may be called on another thread."""
 
     offset: int
     shape: str
@@ -63,15 +63,15 @@ class Saved(NamedTuple):
 
 
 class Damaged(Exception):
-    """A file that is no whole snapshot."""
+    """A snapshot file is corrupt or incomplete."""
 
 
 _header = msgspec.msgpack.Decoder(Header)
 
 
 def save(files: Files, path: str, header: Header, frames: Iterable[pl.DataFrame]) -> None:
-    """Replace the snapshot at `path`. Raises OSError, and then leaves the old one and nothing else."""
-    temporary = f"{path}.{os.getpid()}-{get_ident()}{TEMPORARY}"  # another process may just write the same one
+    """Replace the snapshot at `path`. On OSError the old one stays and no temporary file is left."""
+    temporary = f"{path}.{os.getpid()}-{get_ident()}{TEMPORARY}"  # another process may be writing it too
     handle = files.open_write(temporary)
     try:
         try:
@@ -92,17 +92,17 @@ def save(files: Files, path: str, header: Header, frames: Iterable[pl.DataFrame]
 
 
 def load(files: Files, path: str) -> tuple[Header, Iterator[pl.DataFrame]]:
-    """A snapshot, whose rows are read while the caller takes them. Both raise Damaged; raises OSError."""
+    """The header and a lazy iterator of the rows. The call and the iterator raise Damaged and OSError."""
     blocks = _blocks(files, path)
     try:
         header = _header.decode(next(blocks))
     except (StopIteration, msgspec.MsgspecError) as error:
-        raise Damaged(f"its header is broken: {error}") from None
+        raise Damaged(f"its header is invalid: {error}") from None
     return header, (pl.read_ipc(io.BytesIO(block)) for block in blocks)
 
 
 def pieces(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
-    """The same rows in frames of about one block each: small ones together, large ones cut. In any order."""
+    """Regroup rows into frames of about one block each, in any order."""
     small: list[pl.DataFrame] = []
     gathered = 0
     for frame in frames:
@@ -125,7 +125,7 @@ def _write_block(files: Files, handle: int, data: Buffer, position: int) -> int:
 
 
 def _write(files: Files, handle: int, data: Buffer, position: int) -> int:
-    """The position behind what was written."""
+    """Returns the position after the data."""
     left = memoryview(data)
     while left:
         written = files.pwrite(handle, left, position)
@@ -137,14 +137,14 @@ def _blocks(files: Files, path: str) -> Iterator[bytes]:
     handle = files.open_read(path)
     try:
         if files.pread(handle, len(_MAGIC), 0) != _MAGIC:
-            raise Damaged("it does not begin as a snapshot does")
+            raise Damaged("its magic bytes are wrong")
         position, size = len(_MAGIC), files.size(handle)
         while True:
             head = files.pread(handle, _BLOCK.size, position)
             position += _BLOCK.size
             length, checksum = _BLOCK.unpack(head) if len(head) == _BLOCK.size else (size, 0)
             if position + length > size:
-                raise Damaged("its end is missing")
+                raise Damaged("it is truncated")
             if not length and not checksum:
                 return
             data = files.pread(handle, length, position)

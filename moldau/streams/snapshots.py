@@ -1,9 +1,7 @@
-"""The snapshots of a program on this machine: which of them a restart may begin with, and when new ones are taken.
+"""Decides when to take snapshots, and which ones a restart may use.
 
-Taking one costs the processing loop nothing but a few references: a thread writes it. Whatever goes wrong with a
-snapshot is said and costs time only, for the changelog has everything.
-
-Never here: the file's format (`snapshot.py`).
+The processing loop only copies a few references; a thread writes the files. A snapshot failure is logged and costs only
+time, because the changelog has all state.
 """
 
 from __future__ import annotations
@@ -22,9 +20,9 @@ from moldau.streams.state_dir import OLD_MS, clean, make, path_of
 
 logger = logging.getLogger("moldau.streams")
 
-# What has not changed is saved again after this time: an old snapshot is of no use, see `_unfit`.
+# Unchanged state is saved again after this time, because old snapshots are not used.
 _AGAIN_MS = 3_600_000
-# Writing may take this part of the time at most.
+# Writing takes at most one part in this many of the time.
 _LEAST_PAUSE = 10
 _LAST_WRITE_S = 10.0
 
@@ -36,14 +34,14 @@ class Stateful(Protocol):
 
     @property
     def offset(self) -> int:
-        """Which records of the changelog the state holds at least: those before this offset."""
+        """The state includes at least the changelog's records before this offset."""
 
     def snapshot(self) -> Snapshot:
         """As of the last commit."""
 
 
 class Extent(NamedTuple):
-    """What a changelog's partition holds, as the cluster says. `end` is behind the last record."""
+    """The topic id, log start offset and log end offset of a changelog partition."""
 
     topic_id: bytes
     first: int
@@ -51,7 +49,7 @@ class Extent(NamedTuple):
 
 
 class Snapshots:
-    """See the module. For one thread. `interval_ms` 0: none is taken, and none used."""
+    """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used."""
 
     def __init__(
         self,
@@ -67,12 +65,12 @@ class Snapshots:
         self._now_ms = now_ms
         self._due_ms = now_ms() + interval_ms
         self._topic_ids: dict[Partition, bytes] = {}
-        self._saved: dict[Partition, tuple[int, int]] = {}  # the offset, and when it was
+        self._saved: dict[Partition, tuple[int, int]] = {}  # offset and time
         self._writing: Thread | None = None
-        self.tombstones_ms: Callable[[str], int] = lambda _: OLD_MS  # how long a topic keeps records that delete a key
+        self.tombstones_ms: Callable[[str], int] = lambda _: OLD_MS  # a topic's delete.retention.ms
 
     def find(self, place: Partition, extent: Extent, shape: str) -> Saved | None:
-        """The snapshot to begin with, or None. `shape`: what the program needs."""
+        """A usable snapshot, or None. `shape`: the state schema that the program needs."""
         self._topic_ids[place] = extent.topic_id
         self._saved.pop(place, None)
         path = path_of(self._directory, *place)
@@ -86,14 +84,14 @@ class Snapshots:
                 self._saved[place] = header.offset, header.taken_ms
                 return saved
         except Damaged as damage:
-            reason = f"it is damaged: {damage}"
+            reason = f"it is corrupt: {damage}"
         except (OSError, pl.exceptions.PolarsError) as error:
             reason = str(error)
         logger.warning("%s is not used, the whole changelog is read instead: %s", path, reason)
         return None
 
     def take(self, states: Callable[[], Mapping[Partition, Stateful]], *, last: bool = False) -> None:
-        """Save what has changed, if it is time for it; for the moment after a commit. `last`: at once, and wait."""
+        """Save changed state if a snapshot is due. Call it right after a commit. `last`: save now, and wait."""
         now_ms = self._now_ms()
         if not self._interval_ms or (now_ms < self._due_ms and not last):
             return
@@ -122,11 +120,11 @@ class Snapshots:
                 self._saved[place] = snapshot.offset, now_ms
             clean(self._directory, self._files, now_ms)
         except OSError as error:
-            logger.warning("no snapshot can be kept in %s: %s", self._directory, error)
+            logger.warning("cannot write snapshots to %s: %s", self._directory, error)
         self._due_ms = max(self._due_ms, now_ms + _LEAST_PAUSE * (self._now_ms() - now_ms))
 
     def _too_old(self, header: Header) -> str:
-        """Compaction removes the records that delete keys after a while; the snapshot would bring such keys back."""
+        """Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back."""
         age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
         if 2 * abs(age_ms) > kept_ms:  # the brokers' clocks may differ from ours
             return f"it is {age_ms // 1000} s old, and delete.retention.ms of {header.topic} is {kept_ms}"
@@ -134,15 +132,15 @@ class Snapshots:
 
 
 def _unfit(header: Header, place: Partition, extent: Extent, shape: str) -> str:
-    """Why a snapshot cannot be gone on from; empty if it can."""
+    """Why a snapshot is unusable; empty if it is usable."""
     if (header.topic, header.partition) != place:
-        return f"it is of {header.topic}-{header.partition}"
+        return f"it belongs to {header.topic}-{header.partition}"
     if header.topic_id != extent.topic_id:
-        return f"topic {header.topic} was made again since"
+        return f"topic {header.topic} was recreated"
     if header.shape != shape:
         return f"it holds {header.shape}, and the program needs {shape}"
     if header.offset > extent.end:
-        return f"it is ahead of the changelog: at offset {header.offset}, and that ends at {extent.end}"
+        return f"it is ahead of the changelog: it is at offset {header.offset}, and the changelog ends at {extent.end}"
     if header.offset < extent.first:
-        return f"the changelog begins at offset {extent.first} only, behind the snapshot's {header.offset}"
+        return f"the changelog starts at offset {extent.first}, after the snapshot's offset {header.offset}"
     return ""

@@ -1,10 +1,8 @@
-"""The state of one aggregation in one partition: parts by group, one layered frame per window.
+"""The in-memory state store of one aggregation in one partition: parts by group, one layered frame per window.
 
-A layered frame is a small frame of what changed last, and older ones that are each several times as large as the next.
-A change touches the small one, and looks up in the others what it needs: its cost hardly grows with the groups.
-Everything is a function of the rows that were put in, so that a changelog of them rebuilds it.
-
-Never here: where the changelog is.
+A layered frame is like an LSM tree: a small frame of recent changes, and older frames that are each several times
+larger than the next. An update rewrites the small frame and only looks up keys in the others, so its cost barely grows
+with the number of groups. The state depends only on the rows put in, so a changelog of them rebuilds it.
 """
 
 from __future__ import annotations
@@ -19,25 +17,25 @@ import polars as pl
 
 from moldau.streams.partials import WINDOW, Aggregator
 
-_LEAST_FOLDED = 4096  # rows; below that another frame is not worth it
+_LEAST_FOLDED = 4096  # rows; a separate layer is not worthwhile for fewer
 _TIMES_LARGER = 4  # than the next newer frame
-_LOOKED_UP = 8  # times more rows than are asked for: else going through all of them takes less
+_LOOKED_UP = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
 
 Hashes = npt.NDArray[np.uint64]
 
 
 class _Frame:
-    """Rows that stay as they are."""
+    """An immutable layer."""
 
     __slots__ = ("_index", "_keys", "rows")
 
     def __init__(self, rows: pl.DataFrame, keys: Sequence[str]) -> None:
         self.rows = rows
         self._keys = keys
-        self._index: tuple[Hashes, npt.NDArray[Any]] | None = None  # hashes of keys in order, and where their rows are
+        self._index: tuple[Hashes, npt.NDArray[Any]] | None = None  # sorted key hashes and their row numbers
 
     def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
-        """Those that have the keys of `by`, whose hashes are given in order and once each."""
+        """The rows with the keys of `by`. `hashes` are the hashes of those keys, sorted and unique."""
         rows = self.rows
         if rows.height > _LOOKED_UP * len(hashes):
             if self._index is None:
@@ -45,23 +43,23 @@ class _Frame:
                 order = own.arg_sort().to_numpy()
                 self._index = own.to_numpy()[order], order
             known, order = self._index
-            first, behind = (np.searchsorted(known, hashes, side) for side in ("left", "right"))
-            there = behind > first
+            first, after = (np.searchsorted(known, hashes, side) for side in ("left", "right"))
+            there = after > first
             places = [first[there]]
-            while (there := behind > first + len(places)).any():  # other keys with the same hash
+            while (there := after > first + len(places)).any():  # other keys with the same hash
                 places.append(first[there] + len(places))
             rows = rows[order[np.concatenate(places)]]
         return rows.join(by, on=self._keys, how="semi")
 
 
 def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
-    # Numbers that are equal have one hash: 0.0 is -0.0.
+    # Equal numbers must hash equally, including 0.0 and -0.0.
     exact = [pl.col(key) + 0.0 if rows.schema[key].is_float() else pl.col(key) for key in keys]
     return rows.select(exact).fill_nan(0.0).hash_rows()
 
 
 class Layers:
-    """Rows by their keys, of which later ones replace earlier ones."""
+    """Rows by key; a later row replaces an earlier one."""
 
     __slots__ = ("_keys", "_older", "_recent")
 
@@ -71,9 +69,9 @@ class Layers:
         self._keys = keys
 
     def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
-        """Merge rows into those with the same keys; the new rows of these keys.
+        """Merge rows into those with the same keys, and return the merged rows.
 
-        A call of polars takes as long as a thousand rows, and most often the same few keys change again and again.
+        A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly.
         """
         recent = self._recent.join(by, on=self._keys, how="semi") if self._recent.height else self._recent
         found = recent
@@ -116,7 +114,7 @@ class Layers:
         return reduce(lambda older, newer: _replaced(older, newer, self._keys), newest_last)
 
     def find(self, where: pl.Expr) -> pl.DataFrame:
-        """The row of one key, which `where` fits, or none."""
+        """The row of the one key that `where` matches, if any."""
         found = self._recent.filter(where)
         for each in reversed(self._older):
             if found.height:
@@ -129,7 +127,7 @@ class Layers:
         return int(self._recent.estimated_size() + sum(each.rows.estimated_size() for each in self._older))
 
     def copy(self) -> Layers:
-        """The same rows, whatever is put into this one later. Costs nothing: frames never change."""
+        """An independent copy. It is cheap because frames are immutable."""
         found = Layers(self._recent, self._keys)
         found._older = self._older
         return found
@@ -142,15 +140,13 @@ def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> 
 
 
 class State:
-    """See the module."""
-
     def __init__(self, aggregator: Aggregator) -> None:
         self._aggregator = aggregator
         self._empty = pl.DataFrame(schema=aggregator.schema)
         self._windows: dict[int, Layers] = {}
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """Add the parts of a batch; the new state of the groups they are of. If it raises, nothing has changed."""
+        """Merge the parts of a batch and return the new state of their groups. If it raises, nothing has changed."""
         changed = []
         begun = []
         updated = {}
@@ -170,7 +166,7 @@ class State:
         return changed[0] if len(changed) == 1 else pl.concat([self._empty, *changed])
 
     def restore(self, rows: pl.DataFrame) -> None:
-        """Take rows of the changelog as they are; the last one of a group holds."""
+        """Load changelog rows without merging: the last row of a group wins."""
         rows = rows.unique(self._aggregator.keys, keep="last")
         for window, part in _by_window(rows):
             self._layers(window).put(part)
@@ -180,13 +176,13 @@ class State:
         return [layers.copy() for layers in self._windows.values()]
 
     def drop(self, before: int) -> pl.DataFrame:
-        """Remove the windows that begin before a time; their rows."""
+        """Remove the windows that start before a time, and return their rows."""
         gone = sorted(window for window in self._windows if window < before)
         frames = [self._windows.pop(window).all() for window in gone]
         return pl.concat(frames) if frames else self._empty
 
     def remove(self, window: int) -> pl.DataFrame:
-        """Remove one window; its rows."""
+        """Remove one window and return its rows."""
         return self._windows.pop(window).all() if window in self._windows else self._empty
 
     def size(self, window: int) -> int:
@@ -200,7 +196,7 @@ class State:
         return sorted(self._windows.keys() - known.keys())
 
     def windows(self) -> list[int]:
-        """Where the windows begin that are kept."""
+        """The start times of the stored windows."""
         return sorted(self._windows)
 
     def window(self, start: int) -> pl.DataFrame:
@@ -208,7 +204,7 @@ class State:
         return self._windows[start].all() if start in self._windows else self._empty
 
     def find(self, start: int, where: pl.Expr) -> pl.DataFrame:
-        """The row of one group in a window, which `where` fits, or none."""
+        """The row of the one group in a window that `where` matches, if any."""
         return self._windows[start].find(where) if start in self._windows else self._empty
 
     def _layers(self, window: int) -> Layers:

@@ -1,6 +1,6 @@
-"""The directory of a program's snapshots on this machine: its files' names, and what is removed there.
+"""A program's directory under `state.dir`: file names and cleanup.
 
-Nothing else in it is ever touched. Imports nothing heavy, so that a reset works everywhere.
+Other files in it are never touched. Does not import polars, so that a reset works without it.
 """
 
 from __future__ import annotations
@@ -11,25 +11,25 @@ from contextlib import suppress
 from moldau.core.base.files import Files
 
 OLD_MS = 24 * 3_600_000  # no snapshot is used for longer
-_TEMPORARY_MS = 3_600_000  # no write takes as long: its process was killed
+_TEMPORARY_MS = 3_600_000  # a temporary file this old was left by a killed process
 
 _SUFFIX = ".snapshot"
 TEMPORARY = ".tmp"
-PROCESS = ".process"  # see identity.py
+PROCESS = ".process"  # a running process's identity file
 
 
 def path_of(directory: str, topic: str, partition: int) -> str:
-    """Where the snapshot of a changelog's partition is."""
+    """The snapshot path of a changelog partition."""
     return os.path.join(directory, f"{topic}-{partition}{_SUFFIX}")
 
 
 def make(directory: str) -> None:
-    """For its user alone: state may hold what others must not read."""
+    """Create it accessible to its owner only: state may be confidential."""
     os.makedirs(directory, 0o700, exist_ok=True)
 
 
 def clean(directory: str, files: Files, now_ms: int) -> None:
-    """Remove what nobody uses any more: of partitions that went elsewhere, and of killed processes."""
+    """Remove the stale files of reassigned partitions and of killed processes."""
     for name in files.list(directory):
         path = os.path.join(directory, name)
         kept_ms = _TEMPORARY_MS if name.endswith(TEMPORARY) else OLD_MS

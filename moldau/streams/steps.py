@@ -1,6 +1,6 @@
-"""Runs the steps of a program on batches: filters, functions, sinks. Aggregations and joins are handed to their task.
+"""Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
 
-A record that fails is reported to the batch's `Rejections`, and the others continue. A function runs once per record.
+A record that fails is reported and the others continue. A user's function runs once per record.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ class Runner:
     def __init__(self, write: Write, hand_over: Callable[[Step, Batch, Rejections], None]) -> None:
         self._write = write
         self._hand_over = hand_over
-        self._formats: dict[int, ValueFormat] = {}  # by the id of what they are made of, which takes a while
+        self._formats: dict[int, ValueFormat] = {}  # cached by the id of their source object
         self._conditions: dict[int, pl.Expr] = {}
 
     def run(self, step: Step, batch: Batch, rejections: Rejections, headers: Headers | None = None) -> None:
-        """Everything after `step`, whose result `batch` is. `headers` are for the records that are written."""
+        """Run the steps after `step` on its output `batch`. `headers` are added to the records that are written."""
         if not len(batch):
             return
         for following in step.next:
@@ -110,7 +110,7 @@ def _mapped(what: Map, value: ValueType, batch: Batch, rejections: Rejections) -
 
 
 def result_batch(results: pl.DataFrame, table: Step, now: int) -> Batch:
-    """The results of a table as records: the group is the key, the window's last millisecond the time."""
+    """A table's results as records: the key is the group, the timestamp the window's last millisecond."""
     what = table.what
     assert isinstance(what, Aggregation)
     keys = [key_of(row) for row in results.select(list(what.group.kinds)).iter_rows()]

@@ -1,22 +1,21 @@
-r"""What the engine keeps in topics of its own, in msgpack: state by group, and parts of groups on their way.
+r"""The record formats of changelog and repartition topics, in msgpack.
 
-    changelog    key    [window, group...]            value  [part...], or null: the group's window is over
+    changelog    key    [window, group...]            value  [part...], or null once the window is dropped
                  key    "times"                       value  a `Checkpoint`
                  key    "closed:WINDOW"               value  a `Closing`, or null: the window cannot be corrected
-                 key    "shape"                       value  what the state is of, as text
+                 key    "shape"                       value  the state schema, as text
     repartition  key    the group's record key        value  [3, window, group..., part..., records, partition, offset]
-                 key    null                          value  [4, source partition, of how many, shown, closing, idle]
-
+                 key    null                          value  [4, source partition, their count, shown, closing, idle]
     of a join    key    the table's key               value  a `CarriedRecord`
-                 key    null                          value  [4, source partition, of how many, shown, closing, idle]
-    its table    key    the table's key               value  as in the user's topic
-                 key    "\0moldau.read:N"              value  of how many: source partition N was read to its end
+                 key    null                          value  [4, source partition, their count, shown, closing, idle]
+    its table    key    the table's key               value  as in the source topic
+                 key    "\0moldau.read:N"              value  the partition count: source partition N is fully copied
 
-`window` is where a window begins in ms, 0 without windows. These earlier forms are still read; their times count as
-shown, and null is a partition without records:
+`window` is the window's start in ms, 0 without windows. These earlier formats are still read; their times count as
+`shown`, and null is a partition without records:
 
-    "times"      [of how many, {source partition: time or null}]
-    repartition  [1, window, group..., part...] and [2, source partition, of how many, time or null]
+    "times"      [partition count, {source partition: time or null}]
+    repartition  [1, window, group..., part...] and [2, source partition, their count, time or null]
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ from moldau.streams.stream_time import UNKNOWN, Progress, combined
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
-NO_KEY = b"\0moldau.null"  # carries a left join's record without a key: null keys are times
+NO_KEY = b"\0moldau.null"  # for a left join's record without a key: null keys mark stream time records
 
 _EARLIER_PARTS = 1
 _PARTS = 3
@@ -58,7 +57,7 @@ class Checkpoint(msgspec.Struct):
 
 
 class CarriedRecord(msgspec.Struct, array_like=True):
-    """A record on its way to a join, and where it was read. Earlier versions wrote the first two fields."""
+    """A repartitioned record for a join, with its source location. Earlier versions wrote the first two fields."""
 
     stream_time: int
     value: bytes
@@ -76,7 +75,7 @@ Pair = tuple[bytes | None, bytes | None]
 
 
 class Log(NamedTuple):
-    """A changelog's partition, read up to `end`: the records, and the snapshot that they go on from."""
+    """The records of a changelog partition up to `end`, and the snapshot that they follow."""
 
     pairs: Sequence[Pair]
     end: int = 0
@@ -95,20 +94,20 @@ class ChangelogFormat:
         self._groups = groups
 
     def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
-        """The records that keep `state`."""
+        """The changelog records for `state`."""
         groups = self._groups
         for row in state.iter_rows():
             yield _encode((row[groups], *row[:groups])), _encode(row[groups + 1 :])
 
     def closed(self, state: pl.DataFrame) -> Iterator[bytes]:
-        """The keys of groups whose window is over."""
+        """The changelog keys of the groups in `state`, for tombstones."""
         for row in state.select(self._aggregator.keys).iter_rows():
             yield _encode((row[-1], *row[:-1]))
 
     def restored(
         self, records: Iterable[tuple[bytes, bytes | None]], saved: Sequence[pl.DataFrame] = ()
     ) -> pl.DataFrame:
-        """The state that is left of a whole changelog, or of its end and what was saved before; without its times."""
+        """The state rows from a whole changelog, or from a snapshot (`saved`) and the records after it."""
         last = {key: value for key, value in records if not _is_text(key)}
         rows, gone = [], []
         for key, value in last.items():
@@ -168,15 +167,15 @@ class SourceTimes:
         self._sources = {partition: Progress(time, time) for partition, time in (shown or {}).items()}
 
     def take(self, value: bytes) -> None:
-        """What `encode_time` made."""
+        """Apply a value from `encode_time`."""
         kind, partition, partitions, *told = msgspec.msgpack.decode(value)
-        self.expected = max(self.expected, partitions)  # some may not know yet that there are more
+        self.expected = max(self.expected, partitions)  # a source may not have seen added partitions yet
         if kind != _TIME:
             told = [UNKNOWN, UNKNOWN, True] if told[0] is None else [told[0], told[0]]
         self._sources[partition] = Progress(*told)
 
     def progress(self) -> Progress:
-        """Unknown until each source was heard of."""
+        """Unknown until every source partition has reported."""
         if not self.expected or len(self._sources) < self.expected:
             return Progress()
         return combined(self._sources.values())
@@ -230,10 +229,10 @@ _READ = b"\0moldau.read:"
 
 
 def read_mark(partition: int, partitions: int) -> tuple[bytes, bytes]:
-    """The record that says: this source partition of a table, of so many, was read to its end."""
+    """The marker record that says a source partition of a table is fully copied."""
     return _READ + str(partition).encode(), str(partitions).encode()
 
 
 def marked_read(key: bytes) -> int | None:
-    """The source partition of a `read_mark`; None for a key of users."""
+    """The source partition of a `read_mark`; None for an ordinary key."""
     return int(key[len(_READ) :]) if key.startswith(_READ) else None

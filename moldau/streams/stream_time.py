@@ -1,4 +1,4 @@
-"""Stream time: the latest timestamp that a partition has shown, and whether the partition is idle.
+"""Stream time: the highest timestamp seen in a partition, and whether the partition is idle.
 
 Only data makes a record late. Idleness and the clock may close a window sooner, but such a result can be corrected.
 """
@@ -22,7 +22,7 @@ FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead o
 
 
 class Follows(Enum):
-    """Which records a test's clock keeps up with. A real clock follows none."""
+    """Which future records move a test's clock forward. None move a real clock."""
 
     NONE = 0
     NEAR = 1  # those within the stream's `ahead` of the latest one
@@ -48,7 +48,7 @@ class Progress(NamedTuple):
 
 
 def combined(sources: Collection[Progress]) -> Progress:
-    """The progress of several partitions: an idle one holds no window open."""
+    """The progress of several partitions: an idle one keeps no window open."""
     active = [each.closing for each in sources if not each.idle]
     closing = min(active) if active else max(each.closing for each in sources)
     return Progress(min(each.shown for each in sources), closing, not active)
@@ -73,7 +73,7 @@ class StreamTime:
         return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
 
     def see(self, timestamps: Times) -> Times:
-        """Take the records of a batch. Returns the stream time at each of them, or FUTURE."""
+        """Advance by a batch's timestamps. Returns the stream time at each record, or FUTURE."""
         self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
         running = np.maximum.accumulate(timestamps)
         future = None
@@ -100,7 +100,7 @@ class StreamTime:
         return future, latest
 
     def wait(self, fetched_ms: int) -> None:
-        """A fetch at the high watermark brought nothing at this time."""
+        """Note an empty fetch at the high watermark."""
         if self._quiet_since_ms is None:
             self._quiet_since_ms = fetched_ms
         self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)

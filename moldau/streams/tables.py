@@ -1,6 +1,4 @@
-"""A table in one partition: state, its changelog, and results when a window is over. No I/O: what is to be written is
-handed to `write`.
-"""
+"""One partition of an aggregated table: its state, changelog and results. All output goes through `write`."""
 
 from __future__ import annotations
 
@@ -50,7 +48,7 @@ class Table:
         self.aggregator = aggregator
         self._group = aggregator.what.group
         self.state = State(aggregator)
-        self.times = SourceTimes()  # where records were repartitioned
+        self.times = SourceTimes()  # used if the input is repartitioned
         self.now_ms = 0  # of the last commit
         self.changelog, self.partition = place
         self._write = write
@@ -61,12 +59,12 @@ class Table:
         self._new: list[pl.DataFrame] = []
         self._shape_kept = False
         self._closings = Closings(self._group)
-        self._kept = b""  # the checkpoint that the changelog has
+        self._kept = b""  # the last checkpoint written to the changelog
         self._closing_before = UNKNOWN  # as of the last commit; goes back when an idle partition resumes
         self._warned_ms = UNKNOWN
         self.closed_before = UNKNOWN  # windows that begin earlier were closed
-        self.is_idle = False  # nothing comes here, so that nobody has to wait for more
-        self.offset = 0  # the state holds what stands before it in the changelog, at least
+        self.is_idle = False  # receives no records, so queries do not wait for it
+        self.offset = 0  # the state includes at least the changelog's records before this offset
 
     def restore(self, log: Log, time: int) -> None:
         """Rebuild the state from its changelog. `time`: the source's, where nothing was repartitioned.
@@ -125,7 +123,7 @@ class Table:
             self._new.append(parts)
 
     def commit(self, progress: Progress, now_ms: int) -> None:
-        """Take what was added, and close the windows that are over."""
+        """Merge the added parts, and close the windows that have ended."""
         self.now_ms = now_ms
         self.is_idle = progress.idle and progress.closing == UNKNOWN
         parts, self._new = self._new, []
@@ -190,7 +188,7 @@ class Table:
         return rows.unique(self.aggregator.keys, keep="last")
 
     def _merged(self, parts: pl.DataFrame) -> Iterator[pl.DataFrame]:
-        """A reduce may raise and a sum may overflow. Halving finds the part at fault."""
+        """A reduce may raise and a sum may overflow: bisect to find the failing part."""
         try:
             changed = self.state.merge(parts.select(self.aggregator.columns))
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything
@@ -229,7 +227,7 @@ class Table:
         self.offset = offset + 1
 
     def _revise(self, changed: pl.DataFrame) -> None:
-        """Write again the changed results of windows that were closed with the help of idleness."""
+        """Emit corrected results for windows that were closed early by idleness."""
         for window in sorted(self._closings.revisable.keys() & set(changed[WINDOW].to_list())):
             closing = self._closings.revisable[window]
             self._keep_revisable(window, closing.closed_ms, closing.revision + 1)
@@ -262,6 +260,6 @@ class Table:
 
 
 def _since(rows: pl.DataFrame, window: int) -> pl.DataFrame:
-    """The rows of windows that do not begin before one."""
+    """The rows of `window` and later windows."""
     least = rows[WINDOW].min()
     return rows if least is None or least >= window else rows.filter(pl.col(WINDOW) >= window)  # type: ignore[operator]

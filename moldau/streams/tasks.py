@@ -1,11 +1,9 @@
-"""Tasks: one for each partition that is read, by the kind of its topic.
+"""Tasks: one per input partition, of a class that depends on the topic.
 
-    SourceTask   a topic of users: streams, and tables that joins look into
-    MergeTask    parts of groups that moved, into their table
-    LookupTask   the table's side of a join
-    JoinTask     the stream's side, and the steps behind the join
-
-Each computes what it is fed and, at a commit, writes what belongs to it.
+SourceTask   a source topic: streams, and tables that are copied for joins
+MergeTask    an aggregation's repartition topic: merges parts into the table
+LookupTask   the table side of a join
+JoinTask     the stream side of a join, and the steps after it
 """
 
 from __future__ import annotations
@@ -47,19 +45,19 @@ class Task(Protocol):
         """Raises TaskFailed, and WriteFailed as `write` does."""
 
     def wait(self, now_ms: int | None) -> None:
-        """Everything was read. `now_ms`: when a fetch at the high watermark last brought nothing, if one did."""
+        """Everything was read. `now_ms`: the time of the last empty fetch at the high watermark, if any."""
 
     def commit(self, now_ms: int) -> None: ...
 
     def times(self) -> str:
-        """Stream time, to be kept with the committed position."""
+        """The stream time to store with the committed offset."""
 
 
 Target = Parts | Table | Carried | Joining
 
 
 class Flow:
-    """The steps behind a source or a join, up to the next aggregations and joins by other keys."""
+    """The steps after a source or a join, up to the next repartitioning."""
 
     def __init__(self, root: Step, write: Write, policy: Policy) -> None:
         self.root = root
@@ -101,7 +99,7 @@ class Flow:
             target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
 
     def _partial(self, aggregator: Aggregator, batch: Batch) -> Partials:
-        """A reduce that raises is left to the table, which meets each record in its order and can name it."""
+        """A reduce that raises is left to the table, which applies records in order and can name the failing one."""
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch)
             return aggregator.partial(batch, separate=True) if aggregator.has_huge_sum(parts.frame) else parts
@@ -135,7 +133,7 @@ class StreamReader:
             self.flow.run(batch, rejections, partitions, records.offsets)
 
     def _projected(self, records: Records) -> Batch | None:
-        """A batch with nothing but the columns that the steps need; None where whole values have to be decoded."""
+        """A batch with only the columns that the steps need; None if whole values must be decoded."""
         if self._projection is None or records.lines is None:
             return None
         columns = self._projection.read(records.lines, len(records))
@@ -147,7 +145,7 @@ class StreamReader:
         return Batch(self._frame(records.keys, timestamps).hstack(list(columns.values())), self.flow.root.value, ())
 
     def _decoded(self, records: Records) -> Batch | None:
-        """A batch of whole values; None if a record is at fault."""
+        """A batch of whole values; None if a record is invalid."""
         rows = None if records.lines is None else self._format.decode_lines(records.lines, len(records))
         timestamps = records.timestamps
         try:
@@ -280,7 +278,7 @@ class JoinTask:
         self._value = left.value
         self._left = ValueFormat(left.value)
         self._times = SourceTimes()
-        self._shown = int(times) if times else UNKNOWN  # until every source partition was heard of again
+        self._shown = int(times) if times else UNKNOWN  # until every source partition has reported again
 
     def feed(self, records: Records) -> None:
         records = _split(records, self._times)
@@ -330,7 +328,7 @@ class JoinTask:
 
 
 def _split(records: Records, times: SourceTimes) -> Records:
-    """The records with a key; those without one tell the times of source partitions."""
+    """Apply the stream time records (null key) to `times`, and return the others."""
     if not records.keys.null_count():
         return records
     with_key = []

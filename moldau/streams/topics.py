@@ -1,4 +1,4 @@
-"""The topics of a program: its inputs are looked up, its own are made, and deleted by a reset."""
+"""A program's topics: looks up the inputs, creates the internal topics, and deletes them on a reset."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from moldau.streams.plan import JoinPlan, Plan
 
 logger = logging.getLogger("moldau.streams")
 
-# The newest segment is neither compacted nor deleted: small ones keep the topics near the size of what is needed.
+# The active segment is neither compacted nor deleted, so small segments keep the topics small.
 _SEGMENT_BYTES = str(50 << 20)
-# What was read is purged, and the rest kept: a program may be away for long.
+# Unlimited retention, because a program may be stopped for long. Consumed records are purged.
 _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": _SEGMENT_BYTES}
 _CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
 
 
 def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
-    """How many partitions each topic has that the program reads; its own topics are made where they are not there.
+    """Create missing internal topics, and return the partition count of each topic that the program reads.
 
     Raises TopicMissing, StateMismatch, KafkaException.
     """
@@ -38,7 +38,7 @@ def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
         found = _made(cluster, table.changelog, needed, _CHANGELOG)
         if found != needed:
             raise StateMismatch(
-                table.what.name, f"{table.changelog} has {found} partitions, and what it is computed from {needed}"
+                table.what.name, f"{table.changelog} has {found} partitions, but its input has {needed}"
             )
     return partitions
 
@@ -49,7 +49,7 @@ def topic_ids(cluster: Cluster, plan: Plan) -> dict[str, str]:
 
 
 def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
-    """How many partitions both sides have: as many, so that a key's partitions go to the same process."""
+    """The partition counts of both sides, which must be equal for co-partitioning."""
     found = {}
     if not join.repartition:
         found[join.source] = known[join.source]
@@ -63,13 +63,13 @@ def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) ->
     if join.copied:
         found[join.table] = _made(cluster, join.table, count, _CHANGELOG)
     if len(set(found.values())) > 1:
-        sides = ", ".join(f"{topic} {number}" for topic, number in found.items())
-        raise StateMismatch(join.what.name, f"both sides of a join need as many partitions, and there are: {sides}")
+        sides = ", ".join(f"{topic} has {number}" for topic, number in found.items())
+        raise StateMismatch(join.what.name, f"both sides of a join need the same number of partitions, but {sides}")
     return found
 
 
 def reset(cluster: Cluster, plan: Plan) -> list[str]:
-    """Delete the program's own topics and its positions, so that it begins anew; the names of what was deleted."""
+    """Delete the program's internal topics and consumer group. Returns the names of what was deleted."""
     deleted = []
     for topic in plan.own_topics:
         if _exists(cluster, topic):
@@ -82,7 +82,7 @@ def reset(cluster: Cluster, plan: Plan) -> list[str]:
 
 
 def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
-    """For how long a topic keeps records that delete a key; 0 where that may not be asked."""
+    """A topic's delete.retention.ms; 0 if it cannot be read."""
     try:
         configs = cluster.topic_configs(topic)
     except KafkaException as error:

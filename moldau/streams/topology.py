@@ -1,8 +1,8 @@
-"""The DSL: what a program says to do with its records, as a tree of steps. Pure; it computes nothing.
+"""The DSL, which builds a program's tree of steps and computes nothing.
 
     app.stream(...) -> Stream -> group_by -> Grouped -> window -> Windowed -> aggregate -> Table
 
-Everything wrong in a program is found here, before it runs: fields, types, names. Imports nothing heavy.
+Fields, types and names are checked here, before the program runs. Does not import polars.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import msgspec
 
 from moldau.streams.aggregates import Aggregate
 from moldau.streams.expressions import Expr, as_expr
-from moldau.streams.schema import Kind, ValueType, kind_of, value_type
+from moldau.streams.schema import PYTHON_TYPES, Kind, ValueType, kind_of, value_type
 from moldau.streams.windows import Tumbling, milliseconds
 from moldau.worker.user_code import require_sync
 
@@ -32,15 +32,13 @@ AHEAD = timedelta(hours=1)
 REVISE_FOR = timedelta(hours=24)
 REVISE_BYTES = 64 << 20
 
-# Topics are made of these names.
+# These names become part of topic names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
-
-_TYPES: dict[Kind, Any] = {Kind.INT: int, Kind.FLOAT: float, Kind.STR: str, Kind.BOOL: bool, Kind.BYTES: bytes}
 
 
 @dataclass(eq=False)
 class Step:
-    """One step of a program: what it does (a `What`), and the steps behind it."""
+    """A node of the topology: its operation, its output type, and the steps after it."""
 
     what: What
     value: ValueType
@@ -54,12 +52,12 @@ class Step:
 
 @dataclass(frozen=True, eq=False)
 class Source:
-    """A topic. `timestamp`: the field with the time in ms; without it, the record's own."""
+    """A source topic. `timestamp`: the field with the event time in ms; by default the record's timestamp."""
 
     topic: str
     timestamp: str | None
     errors: str
-    dead_letters: str | None = None  # the topic that gets what cannot be processed
+    dead_letters: str | None = None  # the dead letter topic
     partitioned_by_key: bool = False
     idle_ms: int | None = milliseconds(IDLE, "idle")
     ahead_ms: int = milliseconds(AHEAD, "ahead")
@@ -92,23 +90,23 @@ class Map:
 
 @dataclass(frozen=True, eq=False)
 class Group:
-    """What an aggregation is over. Without `by` it is the record's key."""
+    """The grouping of an aggregation. Without `by` it is the record key."""
 
     by: Mapping[str, Expr]
     kinds: Mapping[str, Kind]
     window: Tumbling | None
     grace_ms: int
-    keep_ms: int = 0  # how long the results of a window can be asked for after its close
+    keep_ms: int = 0  # how long a closed window stays queryable
     revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
     revise_bytes: int = REVISE_BYTES
 
     @property
     def moves(self) -> bool:
-        """Whether records of one group may stand in different partitions."""
+        """Whether the input must be repartitioned."""
         return bool(self.by)
 
     def closed_before(self, time: int) -> int:
-        """Windows that begin before this are over at a time."""
+        """At stream time `time`, the windows that start before the result are closed."""
         assert self.window is not None
         return self.window.start(time - self.grace_ms)
 
@@ -122,7 +120,7 @@ class Aggregation:
 
     @property
     def reduces(self) -> bool:
-        """Whether it is a user's function that makes one value of two."""
+        """Whether it is a `reduce` with a user's function."""
         return REDUCED in self.aggregates
 
     def __str__(self) -> str:
@@ -145,7 +143,7 @@ class Sink:
 
 @dataclass(frozen=True, eq=False)
 class TableSource:
-    """A topic whose last value for each key holds."""
+    """A topic read as a table: the latest value per key."""
 
     topic: str
     value: ValueType
@@ -154,7 +152,7 @@ class TableSource:
 
 @dataclass(frozen=True, eq=False)
 class Join:
-    """Each record with the table's value for a key: a field, or the record's own key."""
+    """A stream-table join on a field, or on the record key."""
 
     name: str
     table: TableSource
@@ -170,7 +168,7 @@ What = Source | Filter | Map | Aggregation | Join | Sink
 
 
 class Stream:
-    """Records, each with a key, a value and a time. Every method gives a new stream; this one stays as it is."""
+    """Records, each with a key, a value and a timestamp. Methods return a new stream and leave this one unchanged."""
 
     def __init__(self, step: Step, register: Callable[[str], None]) -> None:
         self._step = step
@@ -180,7 +178,7 @@ class Stream:
         """Keep the records for which `predicate` is true: an expression, or a function of the value."""
         if isinstance(predicate, Expr):
             if kind_of(predicate, self._step.value.schema) is not Kind.BOOL:
-                raise TypeError(f"a filter needs a condition, and {predicate!r} is none")
+                raise TypeError(f"a filter needs a condition, but {predicate!r} is not boolean")
         elif not callable(predicate):
             raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
         else:
@@ -188,17 +186,17 @@ class Stream:
         return self._then(Filter(predicate), self._step.value)
 
     def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
-        """A new value of each value. `value` is its type; it may stand in the function's annotation instead."""
+        """Transform each value. `value` is the result type; by default the function's return annotation."""
         require_sync(function, "the function of map")
         return self._then(Map(function, many=False), _returned(function, value, many=False))
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
-        """Any number of new values of each value. `value` is the type of one."""
+        """Transform each value into zero or more values of type `value`."""
         require_sync(function, "the function of flat_map")
         return self._then(Map(function, many=True), _returned(function, value, many=True))
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
-        """Groups by fields, or by expressions under a name. Records without one of them are dropped and counted."""
+        """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
         by = {**{name: as_expr(name) for name in fields}, **named}
         if not by:
             raise ValueError("group_by needs a field; group_by_key() groups by the record's key")
@@ -206,23 +204,23 @@ class Stream:
         return Grouped(self._step, self._register, Group(by, kinds, None, 0))
 
     def group_by_key(self) -> Grouped:
-        """Groups by the record's key, which is text. No record moves to another partition for it."""
+        """Group by the record key, as a string, without repartitioning."""
         return Grouped(self._step, self._register, Group({}, {KEY_FIELD: Kind.STR}, None, 0))
 
     def join(
         self, table: TableSource, on: str | Expr | None = None, *, how: str = "inner", prefix: str = "", name: str = ""
     ) -> Stream:
-        """Each record with the fields of the table's value for its key, as it is when the record comes.
+        """Add to each record the fields of the table's current value for its key.
 
-        `on`: the field with the table's key; without it, the record's own key. `how`: "inner" drops records without a
-        match, "left" keeps them with nulls. `prefix` stands before the table's field names. `name` names the join's
-        topics, where a program joins a table more than once.
+        `on`: the field with the table's key; by default the record key. `how`: "inner" drops records without a match,
+        "left" keeps them with nulls. `prefix` is prepended to the table's field names. `name` names the join's internal
+        topics; set it to join a table more than once.
         """
         if how not in ("inner", "left"):
-            raise ValueError(f"how is 'inner' or 'left', not {how!r}")
+            raise ValueError(f"how must be 'inner' or 'left', not {how!r}")
         expr = None if on is None else as_expr(on)
         if expr is not None and kind_of(expr, self._step.value.schema) not in (Kind.STR, Kind.INT, Kind.BYTES):
-            raise TypeError(f"{expr!r} is no key: a key is a text, an int or bytes")
+            raise TypeError(f"{expr!r} cannot be a join key: it must be a str, an int or bytes")
         joined = _joined_type(self._step.value, table, prefix, how == "left")
         what = Join(_checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left")
         self._register(what.name)
@@ -237,7 +235,7 @@ class Stream:
 
 
 class Grouped:
-    """Records by group. `aggregate` or `reduce` makes a table of them."""
+    """Grouped records. `aggregate` or `reduce` turns them into a table."""
 
     def __init__(self, step: Step, register: Callable[[str], None], group: Group) -> None:
         self._step = step
@@ -253,26 +251,26 @@ class Grouped:
         revise_for: timedelta = REVISE_FOR,
         revise_bytes: int = REVISE_BYTES,
     ) -> Grouped:
-        """Each window by itself. Its result is written when the window is over and `grace` has passed.
+        """Aggregate per window. A window's result is emitted when it has ended and `grace` has passed.
 
-        For `keep` longer, queries find it; without it, as long as the window is.
+        It stays queryable for `keep` after that; by default for the window's size.
 
         A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
         `revise_bytes` of such state in each partition of the table.
         """
         if self._group.window is not None:
-            raise ValueError("these groups have a window already")
+            raise ValueError("window() was already called on this grouping")
         keep_ms = window.size_ms if keep is None else milliseconds(keep, "keep")
         if not isinstance(revise_bytes, int) or revise_bytes < 0:
-            raise ValueError(f"revise_bytes is a number of bytes, not {revise_bytes!r}")
+            raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
         budget = milliseconds(revise_for, "revise_for"), revise_bytes
         group = Group(self._group.by, self._group.kinds, window, milliseconds(grace, "grace"), keep_ms, *budget)
         return Grouped(self._step, self._register, group)
 
     def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
-        """A table named `name` with one column per aggregate. The name is that of its stored state: keep it."""
+        """A table with one column per aggregate. `name` identifies its stored state, so do not change it."""
         if not aggregates:
-            raise ValueError(f"{name} aggregates nothing: say what, such as n=count()")
+            raise ValueError(f"{name} needs an aggregate, such as n=count()")
         schema = self._step.value.schema
         kinds = {column: aggregate.result(schema) for column, aggregate in aggregates.items()}
         taken = {*self._group.kinds, WINDOW_START, WINDOW_END} & set(kinds)
@@ -281,13 +279,15 @@ class Grouped:
         fields = dict(self._group.kinds)
         if self._group.window is not None:
             fields |= {WINDOW_START: Kind.INT, WINDOW_END: Kind.INT}
-        row = msgspec.defstruct(name, [(column, _TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()])
+        row = msgspec.defstruct(
+            name, [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
+        )
         return self._table(Aggregation(name, self._group, aggregates, self._step.value), value_type(row))
 
     def reduce(self, name: str, function: Callable[[Any, Any], Any]) -> Table:
-        """A table named `name` of one value per group: `function(a, b)` makes one of two.
+        """A table named `name` with one value per group: `function(a, b)` combines two values.
 
-        It has to be associative: parts of a group are reduced first, and then their results.
+        It must be associative: subsets of a group are reduced first, and then their results.
         """
         require_sync(function, "the function of reduce")
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
@@ -299,7 +299,7 @@ class Grouped:
 
 
 class Table(Stream):
-    """Results by group, and the stream of them: of a window when it closes, else whenever they have changed."""
+    """Results by group, and their stream: emitted when a window closes, or without windows on every change."""
 
     @property
     def name(self) -> str:
@@ -318,7 +318,7 @@ class Table(Stream):
 
 
 def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
-    """Every step with its depth, each before those behind it."""
+    """Every step with its depth, in pre-order."""
     for root in roots:
         todo = [(0, root)]
         while todo:
@@ -346,11 +346,11 @@ def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: boo
         for field in msgspec.structs.fields(table.value.type)
     }
     if both := set(ours) & set(theirs):
-        raise ValueError(f"both sides have a field {', '.join(sorted(both))}: prefix= tells the table's apart")
+        raise ValueError(f"both sides have a field {', '.join(sorted(both))}: set prefix= to rename the table's")
     names = {field.name: field.encode_name for field in msgspec.structs.fields(left.type)}
     names |= {prefix + field.name: prefix + field.encode_name for field in msgspec.structs.fields(table.value.type)}
     if both := {name for name in names.values() if list(names.values()).count(name) > 1}:
-        raise ValueError(f"both sides write a field {', '.join(sorted(both))}: prefix= tells the table's apart")
+        raise ValueError(f"both sides write a field {', '.join(sorted(both))}: set prefix= to rename the table's")
     return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", list({**ours, **theirs}.items()), rename=names))
 
 
@@ -361,7 +361,7 @@ def _returned(function: Callable[[Any], Any], given: Any, *, many: bool) -> Valu
         if many and given is not None:
             (given, *_) = typing.get_args(given) or (None,)
     if given is None:
-        raise TypeError(f"say what type {_name(function)} gives: value=..., or annotate it")
+        raise TypeError(f"the result type of {_name(function)} is unknown: pass value=..., or annotate it")
     return value_type(given)
 
 
@@ -371,5 +371,5 @@ def _name(function: object) -> str:
 
 def _checked_name(name: str, what: str) -> str:
     if not isinstance(name, str) or not _NAME.fullmatch(name) or name in (".", ".."):
-        raise ValueError(f"{name!r} cannot name {what}: up to 150 letters, digits, '.', '_' and '-'")
+        raise ValueError(f"{name!r} is not a valid name for {what}: use up to 150 letters, digits, '.', '_' and '-'")
     return name

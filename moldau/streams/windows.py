@@ -8,7 +8,7 @@ from datetime import timedelta
 
 @dataclass(frozen=True, slots=True)
 class Tumbling:
-    """Windows side by side, aligned to 1970-01-01T00:00Z: [start, start + size_ms)."""
+    """Adjacent windows aligned to the epoch: [start, start + size_ms)."""
 
     size_ms: int
 
@@ -16,19 +16,19 @@ class Tumbling:
         return f"tumbling({timedelta(milliseconds=self.size_ms)})"
 
     def start(self, timestamp: int) -> int:
-        """Where the window of a time begins."""
+        """The start of the window that contains `timestamp`."""
         return timestamp // self.size_ms * self.size_ms
 
 
 def tumbling(size: timedelta) -> Tumbling:
-    """Windows of one size, side by side. Raises ValueError unless `size` is at least a millisecond."""
+    """Adjacent windows of one size. Raises ValueError unless `size` is at least a millisecond."""
     return Tumbling(milliseconds(size, "a window's size", least=1))
 
 
 def milliseconds(time: timedelta, what: str, least: int = 0) -> int:
     """Raises ValueError below `least`, TypeError for anything but a timedelta."""
     if not isinstance(time, timedelta):
-        raise TypeError(f"{what} is a timedelta, such as timedelta(seconds=10), not {time!r}")
+        raise TypeError(f"{what} must be a timedelta, such as timedelta(seconds=10), not {time!r}")
     found = time // timedelta(milliseconds=1)
     if found < least:
         raise ValueError(f"{what} is {time}; it must be at least {least} ms")

@@ -1,13 +1,12 @@
-"""A process that runs a program on a cluster: its share of the partitions, read in bulk, written in transactions.
+"""The stream worker: consumes its assigned partitions in bulk and writes in transactions.
 
-confluent-kafka owns the group (its partitions stay paused there), the producer and the transactions; the bulk reader
-fetches. Outputs, state and positions of some hundred milliseconds are one transaction, so that each record counts
-once, whoever is killed when.
+confluent-kafka provides group membership (its partitions stay paused), the producer and transactions; the bulk reader
+fetches. The outputs, state changes and offsets of each commit interval are one transaction, so every record is
+processed exactly once, whenever a process is killed.
 
-    join the group -> state of the partitions from their changelogs -> read, compute -> commit, again and again
+    join the group -> restore state from changelogs -> fetch, process, commit, in a loop
 
-What goes wrong with the cluster ends the session: the transaction is given up, and a new session goes on from what was
-committed.
+A cluster error ends the session: its transaction is aborted, and a new session resumes from the last commit.
 """
 
 from __future__ import annotations
@@ -33,12 +32,12 @@ from moldau.client.rights import Right, require_rights
 from moldau.client.time_limit import call_within
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import RecordBatch
-from moldau.streams.app import App
 from moldau.streams.engine import Engine, Partition
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.identity import Identity
 from moldau.streams.options import Options, taken_out
 from moldau.streams.peers import announced
+from moldau.streams.plan import Plan
 from moldau.streams.records import Records, columns
 from moldau.streams.refusals import PERMANENT, Refusals, fingerprint
 from moldau.streams.rejections import Headers, Written
@@ -55,60 +54,60 @@ from moldau.worker.tracing import HEADER, Span, Tracer, tracer_of
 
 logger = logging.getLogger("moldau.streams")
 
-_TRANSACTION_TIMEOUT_MS = 10_000  # how long readers wait for a killed process's transaction at most
+_TRANSACTION_TIMEOUT_MS = 10_000  # the longest that a killed process's transaction blocks readers
 _ANSWER_S = 30.0
-_OFFSETS_S = _TRANSACTION_TIMEOUT_MS / 1000  # the broker then aborts what they belong to
-_GRACE_S = 1.0  # for the client's own time-out, which says more
+_OFFSETS_S = _TRANSACTION_TIMEOUT_MS / 1000  # the broker aborts the transaction after this
+_GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
 _READ_S = 0.02
-_STILL_S = 1.0  # what was written into a program's own topics comes back sooner
+_STILL_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
-_PIECE_S = 0.3  # what a piece should take where functions of users run: several times as long as a commit
+_PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
 _SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
 _SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
-_ONCE_TRIES = 7  # in a row, some 12 seconds: who waits for the end wants to hear that there will be none
+_ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
 class Worker:
-    """See the module. `run` returns after `stopping` was asked, and raises what waiting does not mend."""
+    """Runs sessions until a stop is requested. Raises the errors that retrying cannot fix."""
 
     def __init__(
         self,
-        app: App,
+        plan: Plan,
         connection: Connection,
         stopping: Stopping,
         *,
         commit_interval_ms: int | None = None,
         once: bool = False,
     ) -> None:
-        """`once`: ask `stopping` for a stop when everything was read that is there. Raises ConfigError."""
+        """`once`: request a stop at the end of the input. Raises ConfigError."""
         self.options, self.connection = taken_out(connection)
         if commit_interval_ms is not None:
             self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
-        self._plan = app.plan()
+        self._plan = plan
         self._stopping = stopping
-        self._snapshots = Snapshots(self.options.directory(app.name), self.options.snapshot_interval_ms)
+        self._snapshots = Snapshots(self.options.directory(plan.app), self.options.snapshot_interval_ms)
         self._once = once
-        self._tracer = tracer_of(app.name)
+        self._tracer = tracer_of(plan.app)
         self._refusals = Refusals()
-        self.engine: Engine | None = None  # that runs now; for queries
+        self.engine: Engine | None = None  # the current one, for queries
         self._session: Session | None = None
 
     @property
     def member(self) -> str:
-        """Who this process is in the group, or an empty text."""
+        """This process's group member id, or empty."""
         return "" if self._session is None else self._session.member
 
     def read_for_good(self) -> dict[Partition, int]:
-        """Positions in the topics that the program writes for itself: what is before them is never read again."""
+        """The committed offsets in repartition topics. Records before them are never read again."""
         engine, session = self.engine, self._session
         committed = {} if session is None else session.committed
         return {} if engine is None else {place: committed[place] for place in engine.moving() if place in committed}
 
     def run(self) -> None:
-        """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also what goes on."""
-        # One for all sessions: the next one ends at once what the last one has left open.
+        """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also outages."""
+        # All sessions share one transactional id, so each immediately aborts what the last one left open.
         with closing(Identity(self._plan.app, self.options.directory(self._plan.app))) as identity:
             require_rights(self.connection, rights_of(self._plan, identity.transactional_id))
             self._run(identity)
@@ -212,21 +211,21 @@ class Session:
         self.written_topics: set[str] = set()
         self._reader = BulkReader(connection)
         self._parts: deque[Part] = deque()  # read and not yet fed
-        self._rest: Records | None = None  # of the first part, which is fed in pieces
+        self._rest: Records | None = None  # of the first part, if it is fed in pieces
         self._piece: dict[Partition, int] = {}  # how many records are fed at once
         self._has_functions = False
         self._engine: Engine
         self._ids: TopicIds
-        self._assigned: list[Partition] | None = None  # a new share, not begun with yet
+        self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._open: set[Partition] = set()
-        self._waiting: dict[Partition, int] = {}  # joins whose table is not read yet, and where they will begin
-        self._is_ours = False  # what is open; not while the group shares out anew
+        self._waiting: dict[Partition, int] = {}  # start offsets of joins that wait for their table
+        self._is_ours = False  # the open partitions are owned; false during a rebalance
         self._in_transaction = False
         self._fed = False
         self._is_lost = False
         self._tracer = tracer
-        self._span: Span | None = None  # of what belongs to the next commit
-        self.committed: dict[Partition, int] = {}  # where reading goes on, as of the last commit
+        self._span: Span | None = None  # covers the work of the next commit
+        self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self.once = False  # end when nothing is left to do
         # The engine's counters as of the last commit: the next session reads and counts later records again.
         self.fed: Counter[str] = Counter()
@@ -254,7 +253,7 @@ class Session:
         headers: Headers | None = None,
         written: Written | None = None,
     ) -> None:
-        """For the engine: a record of the open transaction, or of a new one. Raises WriteFailed, Unwritable."""
+        """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
         self.written_topics.add(topic)
         delivered = self._refusals.delivered if written is None else _offset_told(written, self._refusals)
         suspect = None
@@ -285,7 +284,7 @@ class Session:
             self._flush(suspect, timestamp)
 
     def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
-        """Wait for the broker's verdict on what was written. `alone`: the fingerprint, if that is one record."""
+        """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
         self._refusals.take_error()
         try:
             left = self._producer.flush(_ANSWER_S)
@@ -299,7 +298,7 @@ class Session:
             raise WriteFailed("the broker does not respond")
 
     def run(self, engine: Engine, topics: list[str], committed: Any) -> None:
-        """Until a stop is asked for, or something goes wrong. `committed` is called after each commit."""
+        """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
         self._engine = engine
         self._ids = TopicIds(engine.plan, engine.topic_ids)
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
@@ -312,7 +311,7 @@ class Session:
             while not self._stopping.asked:
                 self._see_to_group()
                 if self._is_lost:
-                    raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "the group has given our partitions to others")
+                    raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
                 if self._assigned is not None:
                     self._begin()
                 self._read()
@@ -331,7 +330,7 @@ class Session:
             self._end(clean=clean)
 
     def _see_to_group(self) -> None:
-        """Rebalances happen here. Other errors than a denial pass by themselves, or end in one of our requests."""
+        """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
         # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
         if self._identity.has_predecessor and self.member:
             self._identity.remove_predecessor(self._connection)
@@ -361,7 +360,7 @@ class Session:
             self._feed()
 
     def _feed(self) -> None:
-        """Feed the first part, or as much of it as users' functions get through in a short time."""
+        """Feed the first part, or as much of it as user functions can process in a short time."""
         part = self._parts[0]
         place, records = part[:2], self._rest
         self._fed = True
@@ -389,7 +388,7 @@ class Session:
             self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
 
     def _commit(self) -> bool:
-        """One transaction of everything since the last one; whether there was something."""
+        """Commit the work since the last commit. Returns whether there was any."""
         now_ms = time.time_ns() // 1_000_000
         reached = {**self._reader.positions, **{part[:2]: part.position for part in reversed(self._parts)}}
         for place in self._open & self._reader.drained() - {part[:2] for part in self._parts}:
@@ -418,9 +417,9 @@ class Session:
         return True
 
     def _send_offsets(self, positions: list[TopicPartition]) -> None:
-        """Add the positions to the transaction. Raises NoAnswer when librdkafka does not come back.
+        """Add the offsets to the transaction, with a time limit of our own.
 
-        It looks for the group's coordinator without a time limit, and the group waits for this process meanwhile.
+        librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
         """
         producer, group = self._producer, self._consumer.consumer_group_metadata()
         call_within(
@@ -441,14 +440,14 @@ class Session:
             self._span.end(error)
             self._span = None
 
-    # The share of this process.
+    # Partition assignment.
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         consumer.assign(partitions)
         self._identity.joined(self.member)
-        consumer.pause(partitions)  # the bulk reader has them
+        consumer.pause(partitions)  # the bulk reader fetches them
         self._assigned = [(each.topic, each.partition) for each in partitions]
-        # Now, not in `_begin`: the next share may hold it again, when others have gone on with it.
+        # Now, not later: the next assignment may return a partition after another member has advanced it.
         self._give_up(self._open.difference(self._assigned))
 
     def _revoke(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
@@ -458,7 +457,7 @@ class Session:
         consumer.unassign()
 
     def _lose(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
-        # Others count again what was not committed, and may have gone on from there.
+        # Other members reprocess what was not committed, and may already have advanced.
         consumer.unassign()
         self._is_lost = True
 
@@ -473,18 +472,16 @@ class Session:
         self._open -= gone
 
     def _begin(self) -> None:
-        """Begin with what is new.
-
-        What stays ours goes on as it is: it was committed when the group took it back.
-        """
+        """Initialize newly assigned partitions. Retained ones continue: they were committed when they were revoked."""
         new, self._assigned = sorted(set(self._assigned or ()) - self._open), None
         if not new:
             self._is_ours = True
             return
         grown = {topic for topic, partition in new if partition >= self._engine.partitions[topic]}
-        if grown:  # the program's own topics tell how many there are, and others wait for so many
+        if grown:  # internal topics carry the partition count, and other tasks wait for that many sources
             raise KafkaError(
-                ErrorCode.REBALANCE_IN_PROGRESS, f"{', '.join(sorted(grown))} got more partitions: beginning anew"
+                ErrorCode.REBALANCE_IN_PROGRESS,
+                f"{', '.join(sorted(grown))} has more partitions now: restarting the session",
             )
         asked = [TopicPartition(topic, partition) for topic, partition in new]
         known = self._consumer.committed(asked, _ANSWER_S)
@@ -501,14 +498,14 @@ class Session:
                 self._waiting[place] = state[place].end
             self._open.add(place)
         self._is_ours = True
-        logger.info("%d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
+        logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
 
     def _read_logs(self, logs: set[Partition]) -> dict[Partition, Log] | None:
-        """Everything that stands in some partitions; None when the group or a stop came between."""
+        """Read changelog partitions to their end. Returns None if a rebalance or a stop interrupts."""
         if not logs:
             return {}
         with BulkReader(self._connection) as reader:
-            # A killed process may have left a transaction open in front of what its successor has committed.
+            # A killed process may have left a transaction open before its successor's committed records.
             ends = reader.offsets(logs, LATEST, with_open=True)
             first = reader.offsets(logs, EARLIEST)
             saved = {}
@@ -516,7 +513,7 @@ class Session:
                 extent = Extent(reader.topic_id(log[0]), first[log], ends[log])
                 saved[log] = self._snapshots.find(log, extent, self._engine.shape(log[0]))
             reader.seek({log: first[log] if each is None else each.offset for log, each in saved.items()})
-            # Only the last record of a key counts: a topic of users may hold years of changes.
+            # Keep only the last record of a key: a source topic may hold years of changes.
             latest: dict[Partition, dict[bytes | None, bytes | None]] = {log: {} for log in logs}
             read = 0
             while reader.keep_behind(ends):
@@ -528,7 +525,7 @@ class Session:
                     latest[part.topic, part.partition].update(records)
                     read += len(records)
         snapshots = sum(each is not None for each in saved.values())
-        logger.info("state from %d snapshots and %d records of %d changelogs", snapshots, read, len(logs))
+        logger.info("restored state from %d snapshots and %d records of %d changelogs", snapshots, read, len(logs))
         return {log: Log(list(latest[log].items()), ends[log], saved[log]) for log in logs}
 
     def _end(self, *, clean: bool) -> None:
@@ -539,14 +536,14 @@ class Session:
                 self._producer.abort_transaction(_ANSWER_S if clean else 1.0)
         except KafkaException as error:
             logger.debug("the last transaction was not aborted: %s", error)
-        self._is_ours = False  # no commit when the group takes the partitions back
+        self._is_ours = False  # do not commit when closing revokes the partitions
         self._consumer.close()
         with suppress(KafkaException):
             self._producer.poll(0)  # the reports of rejected records
 
 
 def _offset_told(written: Written, refusals: Refusals) -> Callable[[Any, Message], None]:
-    """A delivery report that tells an offset."""
+    """A delivery callback that passes the offset to `written`."""
 
     def delivered(error: Any, message: Message) -> None:
         refusals.delivered(error, message)
@@ -557,7 +554,7 @@ def _offset_told(written: Written, refusals: Refusals) -> Callable[[Any, Message
 
 
 def pieces(part: Part, most: int = _PIECE_RECORDS) -> Iterator[Part]:
-    """A part in pieces of about `most` records, none of which cuts a batch."""
+    """Split a part at batch boundaries into pieces of about `most` records."""
     position, batches, count = part.position, list[RecordBatch](), 0
     for batch in part.batches:
         if batches and count + batch.count > most:

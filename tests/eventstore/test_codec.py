@@ -42,12 +42,12 @@ def test_events_are_stored_by_their_tag() -> None:
 @pytest.mark.parametrize(
     ("events", "upcast", "problem"),
     [
-        ([], {}, "name the types"),
-        ([Untagged], {}, "Untagged needs a name to be stored by"),
-        ([dict], {}, "no msgspec.Struct"),
+        ([], {}, "at least one event type"),
+        ([Untagged], {}, "Untagged needs a tag to be stored under"),
+        ([dict], {}, "not a msgspec.Struct"),
         ([Deposited, Twice], {}, "two types have the tag 'deposited'"),
         ([Deposited, Elsewhere], {}, "the same tag_field"),
-        ([Deposited], {"deposited": dict}, "a tag of its own"),
+        ([Deposited], {"deposited": dict}, "its own tag"),
     ],
 )
 def test_types_that_cannot_be(events: list[Any], upcast: dict[str, Any], problem: str) -> None:
@@ -59,7 +59,7 @@ def test_what_does_not_decode_is_named_with_its_place() -> None:
     codec = Codec(EVENTS, {"old": lambda fields: Deposited(**fields)})
     assert codec.decode(stored("old", b'{"type":"old","amount":3}')) == Deposited(3)
     where = r"stream 'acc', version 3 \(partition 1, offset 7\)"
-    with pytest.raises(UnknownEvent, match=f"{where} does not fit its type 'deposited': .*int"):
+    with pytest.raises(UnknownEvent, match=f"{where} does not match its type 'deposited': .*int"):
         codec.decode(stored("deposited", b'{"type":"deposited","amount":"3"}'))
     with pytest.raises(UnknownEvent, match=f"{where} is of type 'new': add its struct to `events`"):
         codec.decode(stored("new", b'{"type":"new"}'))

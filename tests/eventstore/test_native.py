@@ -31,7 +31,7 @@ def test_a_topic_of_another_kind_is_refused(broker: InProcess) -> None:
     make_topic(f"127.0.0.1:{broker.port}", "plain", 1, {})
 
     async def case() -> None:
-        with pytest.raises(StoreError, match="plain was not made for events"):
+        with pytest.raises(StoreError, match="plain was not created as an event store"):
             async with Store("plain", EVENTS, bootstrap_servers=f"127.0.0.1:{broker.port}"):
                 pass
 

@@ -147,7 +147,7 @@ def test_two_runs_at_once_count_each_event_once(tmp_path: Path) -> None:
 
 
 def test_an_event_has_one_handler() -> None:
-    with pytest.raises(ValueError, match="Opened has a handler already"):
+    with pytest.raises(ValueError, match="Opened already has a handler"):
         BALANCES.on(Opened)(lambda _database, _recorded: None)
 
 
@@ -250,7 +250,12 @@ def test_a_second_process_may_run_before_any_statement(empty_database: Callable[
         events = [each async for each in store.read_all()]
 
         def overtake(url: str) -> None:
-            other = View(BALANCES, url + ("?timeout=0" if url.startswith("sqlite") else "?options=-clock_timeout=10"))
+            other = View(
+                BALANCES.name,
+                BALANCES.tables,
+                BALANCES.apply,
+                url + ("?timeout=0" if url.startswith("sqlite") else "?options=-clock_timeout=10"),
+            )
             with suppress(DatabaseAway):  # the first one holds the lock
                 at = other.open(store.identity, 1, rebuild=rebuild)
                 other.advance(at, events[-1].position, events[at.offsets[0] :])
@@ -344,7 +349,7 @@ def test_deleted_events_that_another_process_applied_do_not_stop_a_view(tmp_path
         events = [each async for each in store.read_all()]
 
         def overtake() -> None:
-            other = View(BALANCES, url)
+            other = View(BALANCES.name, BALANCES.tables, BALANCES.apply, url)
             at = other.open(store.identity, 1, rebuild=False)
             if at.offsets == (18,):
                 other.advance(at, events[18].position, events[18:19])

@@ -291,11 +291,11 @@ def test_what_cannot_be_is_said_at_once() -> None:
             for wrong in ({"expected": -1}, {"id": ""}, {"id": "x" * 37}):
                 with pytest.raises(ValueError, match="append: "):
                     await store.append("a", [Deposited(1)], **wrong)  # type: ignore[arg-type]
-            with pytest.raises(ValueError, match="no events"):
+            with pytest.raises(ValueError, match="at least one event"):
                 await store.append("a", [])
-            with pytest.raises(ValueError, match="needs a name"):
+            with pytest.raises(ValueError, match="stream name is empty"):
                 await store.append("", [Deposited(1)])
-            with pytest.raises(TypeError, match="Account is not among the events"):
+            with pytest.raises(TypeError, match="Account is not an event type"):
                 await store.append("a", [Account()])
 
     asyncio.run(case())

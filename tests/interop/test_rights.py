@@ -109,7 +109,7 @@ def test_a_stream_program(tenant: Callable[..., Connection], admin: Connection) 
     def run(connection: Connection) -> None:
         app = App("totals")
         app.stream("words", value=str).group_by("value").aggregate("total", n=count()).to("counts")
-        streams.Worker(app, connection, Stopping(), once=True).run()
+        streams.Worker(app.plan(), connection, Stopping(), once=True).run()
 
     producer = admin.producer({})
     connection = tenant("totals", "stream program APP", INPUT="words", OUTPUT="counts", APP="totals")
@@ -127,7 +127,7 @@ def test_a_stream_program_whose_group_is_denied(tenant: Callable[..., Connection
     app = App("other")
     app.stream("in", value=str).to("in")
     with pytest.raises(KafkaException, match="it takes read on group other"):
-        streams.Worker(app, connection, Stopping(), once=True).run()
+        streams.Worker(app.plan(), connection, Stopping(), once=True).run()
 
 
 def test_an_event_store(tenant: Callable[..., Connection]) -> None:

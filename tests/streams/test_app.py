@@ -14,14 +14,14 @@ class View(msgspec.Struct):
 
 
 def test_what_an_app_refuses() -> None:
-    with pytest.raises(ValueError, match="cannot name an app"):
+    with pytest.raises(ValueError, match="not a valid name for an app"):
         App("top pages")
     app = App("test")
     with pytest.raises(ValueError, match=r"needs app\.stream"):
         app.plan()
-    with pytest.raises(ValueError, match="a field of View that is an int"):
+    with pytest.raises(ValueError, match="an int field of View"):
         app.stream("views", value=View, timestamp="page")
-    with pytest.raises(ValueError, match="errors is 'stop' or 'skip'"):
+    with pytest.raises(ValueError, match="errors must be 'stop' or 'skip'"):
         app.stream("views", value=View, errors="ignore")
 
 

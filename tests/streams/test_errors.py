@@ -18,5 +18,5 @@ def test_without_the_extra_a_program_can_be_written_but_not_run(monkeypatch: pyt
     monkeypatch.setattr(errors, "find_spec", lambda name: None)
     app = moldau.streams.App("test")
     app.stream("words", value=str)
-    with pytest.raises(MissingExtra, match=r"pip install 'moldau\[streams\]'"):
+    with pytest.raises(MissingExtra, match=r"pip install .*polars"):
         app.run()

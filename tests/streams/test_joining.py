@@ -141,7 +141,7 @@ def test_fields_of_both_sides() -> None:
     views.join(people, on="user", prefix="their_").to("joined")
     with pytest.raises(ValueError, match="two tables named 'people-join'"):
         views.join(people, on="page", prefix="their_")
-    with pytest.raises(ValueError, match="how is 'inner' or 'left'"):
+    with pytest.raises(ValueError, match="how must be 'inner' or 'left'"):
         views.join(people, on="user", how="outer")
 
 

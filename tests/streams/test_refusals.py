@@ -32,7 +32,7 @@ def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) ->
         for row in rows:
             producer.produce("in", msgspec.json.encode(row))
         assert producer.flush(30) == 0
-        Worker(app, connection, Stopping(), once=True).run()
+        Worker(app.plan(), connection, Stopping(), once=True).run()
         with BulkReader(connection) as reader:
             ends = reader.offsets([(topic, 0) for topic in found], LATEST)
             reader.seek(dict.fromkeys(ends, 0))

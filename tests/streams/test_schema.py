@@ -47,7 +47,7 @@ def test_kinds_of_expressions(expr: Expr, kind: Kind) -> None:
 @pytest.mark.parametrize(
     ("expr", "said"),
     [
-        (col("naem") == "x", "there is no field 'naem'; there is name, size"),
+        (col("naem") == "x", "there is no field 'naem'; the fields are name, size"),
         (col("tags") == "x", "use a Python function"),
         (col("name") > 3, "compares str with int"),
         (col("name") * 2, "needs int or float, not str"),

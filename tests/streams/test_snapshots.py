@@ -75,9 +75,14 @@ def test_only_changes_are_saved_and_not_too_often() -> None:
 @pytest.mark.parametrize(
     ("extent", "shape", "after_ms", "said"),
     [
-        (Extent(b"j" * 16, 0, 100), "n by page", 0, "was made again since"),
-        (Extent(b"i" * 16, 0, 49), "n by page", 0, "ahead of the changelog: at offset 50, and that ends at 49"),
-        (Extent(b"i" * 16, 51, 100), "n by page", 0, "begins at offset 51 only"),
+        (Extent(b"j" * 16, 0, 100), "n by page", 0, "was recreated"),
+        (
+            Extent(b"i" * 16, 0, 49),
+            "n by page",
+            0,
+            "ahead of the changelog: it is at offset 50, and the changelog ends at 49",
+        ),
+        (Extent(b"i" * 16, 51, 100), "n by page", 0, "starts at offset 51, after"),
         (FITS, "n by user", 0, "holds n by page, and the program needs n by user"),
         (FITS, "n by page", 13 * HOUR_MS, "46800 s old, and delete.retention.ms of app-t-changelog is 86400000"),
     ],
@@ -101,7 +106,7 @@ def test_a_damaged_one_is_not_used(caplog: pytest.LogCaptureFixture) -> None:
     rig.files.write_file(path, rig.files.read_file(path)[:-1])
     with caplog.at_level(logging.WARNING):
         assert rig.started().find(PLACE, FITS, "n by page") is None
-    assert "it is damaged: its end is missing" in caplog.text
+    assert "it is corrupt: it is truncated" in caplog.text
 
 
 def test_a_full_disk_is_said_and_stops_nothing(caplog: pytest.LogCaptureFixture) -> None:
@@ -109,7 +114,7 @@ def test_a_full_disk_is_said_and_stops_nothing(caplog: pytest.LogCaptureFixture)
     rig.files.capacity = 10
     with caplog.at_level(logging.WARNING):
         rig.take(last=True)
-    assert "no snapshot can be kept in /state/app" in caplog.text
+    assert "cannot write snapshots to /state/app" in caplog.text
     rig.files.capacity = None
     rig.take(last=True)
     assert rig.started().find(PLACE, FITS, "n by page") is not None

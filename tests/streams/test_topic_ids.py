@@ -39,9 +39,9 @@ def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) 
         producer = connection.producer({})
         producer.produce("in", "a", "k")
         assert producer.flush(30) == 0
-        Worker(program(), connection, Stopping(), once=True).run()
+        Worker(program().plan(), connection, Stopping(), once=True).run()
         Cluster(connection).delete_group("test")
         Cluster(connection).delete_topic("in")
         make_topic(connection.bootstrap, "in", 1)
         with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
-            Worker(program(), connection, Stopping(), once=True).run()
+            Worker(program().plan(), connection, Stopping(), once=True).run()

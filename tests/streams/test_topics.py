@@ -33,7 +33,7 @@ def test_made_found_and_deleted(tmp_path: Path) -> None:
         assert configs["cleanup.policy"] == "compact"
         assert reset(cluster, plan) == ["test-counts-repartition", "test-counts-changelog"]
         make_topic(address, "test-counts-changelog", 1)
-        with pytest.raises(StateMismatch, match="has 1 partitions, and what it is computed from 3"):
+        with pytest.raises(StateMismatch, match="has 1 partitions, but its input has 3"):
             prepare(cluster, plan)
 
 

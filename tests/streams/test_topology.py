@@ -35,22 +35,22 @@ def views() -> Stream:
 @pytest.mark.parametrize(
     ("build", "said"),
     [
-        (lambda: views().filter(col("pgae") == "x"), "no field 'pgae'; there is user, page, at"),
+        (lambda: views().filter(col("pgae") == "x"), "no field 'pgae'; the fields are user, page, at"),
         (lambda: views().filter(col("page")), "needs a condition"),
         (lambda: views().filter("page"), "an expression or a function"),
-        (lambda: views().map(lambda view: view), "say what type <lambda> gives"),
+        (lambda: views().map(lambda view: view), "the result type of <lambda> is unknown"),
         (lambda: views().group_by(), "needs a field"),
-        (lambda: views().group_by("page").aggregate("t"), "aggregates nothing"),
+        (lambda: views().group_by("page").aggregate("t"), "needs an aggregate"),
         (lambda: views().group_by("page").aggregate("t", page=count()), "two columns named page"),
         (
             lambda: views().group_by("page").window(MINUTE).aggregate("t", window_end=count()),
             "two columns named window_end",
         ),
-        (lambda: views().group_by("page").aggregate("a b", n=count()), "cannot name a table"),
+        (lambda: views().group_by("page").aggregate("a b", n=count()), "not a valid name for a table"),
         (lambda: views().group_by("page").aggregate("t", n=sum("user")), "needs a number"),
-        (lambda: views().group_by("page").window(MINUTE).window(MINUTE), "have a window already"),
+        (lambda: views().group_by("page").window(MINUTE).window(MINUTE), "was already called on this grouping"),
         (lambda: views().group_by("page").aggregate("t", n=count()).group_by("n"), "write t into a topic"),
-        (lambda: views().to("a/b"), "cannot name a topic"),
+        (lambda: views().to("a/b"), "not a valid name for a topic"),
     ],
 )
 def test_mistakes_are_found_before_it_runs(build: Callable[[], Any], said: str) -> None:

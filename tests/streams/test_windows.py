@@ -21,7 +21,7 @@ def test_each_time_is_in_its_window(size: int, time: int) -> None:
 def test_what_is_no_size() -> None:
     with pytest.raises(ValueError, match="at least 1 ms"):
         tumbling(timedelta(0))
-    with pytest.raises(TypeError, match="is a timedelta"):
+    with pytest.raises(TypeError, match="must be a timedelta"):
         tumbling(60)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="grace is -1 day"):
         milliseconds(timedelta(days=-1), "grace")

@@ -67,7 +67,7 @@ def working(connection: Connection, build: Callable[[], App] = program) -> Itera
 
     def run() -> None:
         try:
-            Worker(build(), connection, stopping).run()
+            Worker(build().plan(), connection, stopping).run()
         except BaseException as error:
             failures.append(error)
 
@@ -193,7 +193,7 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
         for number in range(60):
             producer.produce("words", "word" if number % 2 else None)
         assert producer.flush(30) == 0
-        running = Worker(app, Connection.build(address, ""), Stopping(), commit_interval_ms=0, once=True)
+        running = Worker(app.plan(), Connection.build(address, ""), Stopping(), commit_interval_ms=0, once=True)
         running.run()
     assert pieces_fed[: len(timed_out)] == [[offset] for offset in timed_out] != []
     assert running.engine is not None
@@ -354,4 +354,4 @@ def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
 def test_once_ends_where_no_broker_comes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "_LONGEST_WAIT_S", 0.001)
     with refusing_port() as port, pytest.raises(Unreachable, match=str(port)):
-        Worker(program(), Connection.build(f"127.0.0.1:{port}", ""), Stopping(), once=True).run()
+        Worker(program().plan(), Connection.build(f"127.0.0.1:{port}", ""), Stopping(), once=True).run()
