@@ -1,12 +1,12 @@
-"""The settings of the worker and those that all connectors have; what is left belongs to the connector's class.
+"""Worker settings, and the settings common to all connectors. Names and meanings are Kafka Connect's.
 
-Names and meanings are Kafka Connect's. Nothing is ignored in a connector's configuration: what is not served is an
-error under its name. Of the worker's settings, those that have no meaning here are named in a warning, so that a file
-made for Kafka Connect can be used.
+An unsupported connector setting is an error, never ignored. Worker settings that do not apply here only cause a
+warning, so that a file written for Kafka Connect can be used.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -16,11 +16,12 @@ from moldau.connect import converters
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.converters import Converter
 from moldau.connect.plugins import find
-from moldau.connect.providers import Providers
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
+from moldau.core.base import config_providers
+from moldau.core.base.errors import ConfigError
 from moldau.worker.http import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
-# Of Kafka Connect's workers that share their work over a cluster, or of Java.
+# Settings of Kafka Connect's distributed mode, or of the JVM.
 _WITHOUT_MEANING = frozenset(
     {
         *("access.control.allow.methods", "access.control.allow.origin", "admin.listeners", "client.dns.lookup"),
@@ -36,23 +37,21 @@ _WITHOUT_MEANING = frozenset(
 )
 # Java's name -> librdkafka's, of producers and consumers.
 _RENAMED = {"max.request.size": "message.max.bytes", "fetch.max.wait.ms": "fetch.wait.max.ms"}
-MAX_POLL_RECORDS = "max.poll.records"  # librdkafka has none: the sink's task sees to it
+MAX_POLL_RECORDS = "max.poll.records"  # librdkafka has no such setting: the sink task enforces it
 
 _CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
 
+_PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
+
 
 class WorkerSettings:
-    """What `moldau connect run` takes in a file of its own."""
+    """The worker's own settings file for `moldau connect run`."""
 
-    group = Setting("group.id", str, "connect", doc="The first part of the transactional ids of sources.")
-    key_converter = Setting("key.converter", str, None, doc="The converter of keys; text if there is none.")
-    value_converter = Setting(
-        "value.converter", str, None, doc="The converter of values; JSON without schemas if there is none."
-    )
-    offsets_topic = Setting(
-        "offset.storage.topic", str, "connect-offsets", doc="The topic with the sources' positions."
-    )
-    offsets_partitions = Setting("offset.storage.partitions", int, 25, least=1, doc="Its partitions, if it is made.")
+    group = Setting("group.id", str, "connect", doc="The prefix of sources' transactional ids.")
+    key_converter = Setting("key.converter", str, None, doc="The key converter; by default StringConverter.")
+    value_converter = Setting("value.converter", str, None, doc="The value converter; by default JSON without schemas.")
+    offsets_topic = Setting("offset.storage.topic", str, "connect-offsets", doc="The topic that stores source offsets.")
+    offsets_partitions = Setting("offset.storage.partitions", int, 25, least=1, doc="Its partitions, if it is created.")
     offsets_replicas = Setting(
         "offset.storage.replication.factor",
         int,
@@ -68,7 +67,7 @@ class WorkerSettings:
         str,
         "enabled",
         allowed=["enabled", "disabled"],
-        doc="Whether records and positions are stored in one transaction.",
+        doc="Whether records and source offsets are written in one transaction.",
     )
     listeners = Setting("listeners", str, "http://127.0.0.1:8083", doc="Where the REST API listens.")
     json_depth_max = Setting(
@@ -80,7 +79,7 @@ class WorkerSettings:
         doc="How deeply the JSON of a REST request may be nested.",
     )
     stop_ms = Setting(
-        "task.shutdown.graceful.timeout.ms", int, 25_000, least=0, doc="How long tasks may take to end, at most."
+        "task.shutdown.graceful.timeout.ms", int, 25_000, least=0, doc="The maximum time that tasks get to stop."
     )
     restart_ms = Setting(
         "moldau.restart.delay.ms", int, 1000, least=1, doc="The wait before a failed task's first restart."
@@ -91,8 +90,8 @@ class WorkerSettings:
 
     def __init__(self, given: Mapping[str, str]) -> None:
         """Raises BadSettings."""
-        self.providers = Providers(_starting(given, "config.providers"))
-        given = self.providers.resolve(given)
+        self._providers = _providers(_starting(given, "config.providers"))
+        given = self.resolve(given)
         self.names_offsets_topic = "offset.storage.topic" in given
         self.ignored = sorted(_WITHOUT_MEANING & given.keys())
         self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
@@ -108,6 +107,18 @@ class WorkerSettings:
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), own, "a worker")
         for side in ("key", "value"):
             self.converter(side, None, {})
+
+    def resolve(self, settings: Mapping[str, str]) -> dict[str, str]:
+        """The settings with their config provider references replaced. Raises BadSettings."""
+        resolved, problems = {}, {}
+        for name, text in settings.items():
+            try:
+                resolved[name] = self._providers.expanded(text)
+            except (ConfigError, ValueError) as error:  # the second: a path with a NUL
+                problems[name] = str(error)
+        if problems:
+            raise BadSettings(problems)
+        return resolved
 
     def converter(self, side: str, name: str | None, settings: Mapping[str, str]) -> Converter:
         """A connector's converter: its own, or the worker's. Raises BadSettings."""
@@ -125,20 +136,38 @@ class WorkerSettings:
             raise BadSettings({f"{start}.{key}" if key else start: why for key, why in bad.problems.items()}) from None
 
 
+def _providers(given: Mapping[str, str]) -> config_providers.Providers:
+    """The providers in `config.providers`, by default file, directory and env. Raises BadSettings."""
+    names = [name.strip() for name in given.get("config.providers", "").split(",") if name.strip()]
+    texts = {**given, "config.providers": ",".join(names or _PROVIDERS)}
+    known = {"config.providers"}
+    for name in names or _PROVIDERS:
+        key = f"config.providers.{name}.class"
+        kind = given.get(key, "" if names else _PROVIDERS[name]).rpartition(".")[2]
+        if kind not in _PROVIDERS.values():
+            raise BadSettings({key: f"must be one of {', '.join(_PROVIDERS.values())}, not {kind!r}"})
+        texts[key] = config_providers.PACKAGE + kind
+        parameter = "allowlist.pattern" if kind == _PROVIDERS["env"] else "allowed.paths"
+        known |= {key, f"config.providers.{name}.param.{parameter}"}
+    if unknown := given.keys() - known:
+        raise BadSettings(dict.fromkeys(sorted(unknown), "no provider of config.providers has this setting"))
+    return config_providers.Providers(texts, os.environ, strict=True)
+
+
 class _Common:
     connector_name = Setting("name", str, doc="The connector's name.")
-    connector_class = Setting("connector.class", str, doc="Which connector it is.")
-    tasks_max = Setting("tasks.max", int, 1, least=1, most=1000, doc="How many tasks it may have.")
-    key_converter = Setting("key.converter", str, None, doc="The converter of keys, instead of the worker's.")
-    value_converter = Setting("value.converter", str, None, doc="The converter of values, instead of the worker's.")
+    connector_class = Setting("connector.class", str, doc="The connector's class.")
+    tasks_max = Setting("tasks.max", int, 1, least=1, most=1000, doc="The maximum number of tasks.")
+    key_converter = Setting("key.converter", str, None, doc="Overrides the worker's key converter.")
+    value_converter = Setting("value.converter", str, None, doc="Overrides the worker's value converter.")
     tolerance = Setting(
         "errors.tolerance",
         str,
         "none",
         allowed=["none", "all"],
-        doc="Whether a record that cannot be converted or written stops the connector, or is passed over.",
+        doc="Whether a record that cannot be converted or written stops the connector, or is skipped.",
     )
-    log_errors = Setting("errors.log.enable", bool, False, doc="Whether each record that is passed over is logged.")
+    log_errors = Setting("errors.log.enable", bool, False, doc="Whether each skipped record is logged.")
     log_records = Setting("errors.log.include.messages", bool, False, doc="Whether keys and values are logged with it.")
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
@@ -146,7 +175,7 @@ class _Common:
 
 
 class SourceSettings(_Common):
-    """What every source has."""
+    """The settings of every source."""
 
     support = Setting(
         "exactly.once.support",
@@ -166,12 +195,12 @@ class SourceSettings(_Common):
 
 
 class SinkSettings(_Common):
-    """What every sink has."""
+    """The settings of every sink."""
 
     topics = Setting("topics", list[str], [], doc="The topics to read.")
     pattern = Setting("topics.regex", str, None, doc="The topics to read, as a regular expression of the whole name.")
     dead_letters = Setting(
-        "errors.deadletterqueue.topic.name", str, None, doc="The topic that gets the records that are passed over."
+        "errors.deadletterqueue.topic.name", str, None, doc="The topic that receives skipped records."
     )
     dead_replicas = Setting(
         "errors.deadletterqueue.topic.replication.factor",
@@ -181,13 +210,13 @@ class SinkSettings(_Common):
         doc="Its replicas, if it is created; -1 is three, brokers permitting.",
     )
     dead_headers = Setting(
-        "errors.deadletterqueue.context.headers.enable", bool, False, doc="Whether headers say what went wrong."
+        "errors.deadletterqueue.context.headers.enable", bool, False, doc="Whether to add error context headers."
     )
 
 
 @dataclass(frozen=True)
 class ConnectorConfig:
-    """A checked configuration. `given` is as the user wrote it, placeholders included."""
+    """A validated configuration. `given` is as the user wrote it, with provider references unresolved."""
 
     name: str
     given: Mapping[str, str]
@@ -204,7 +233,7 @@ class ConnectorConfig:
 
     @property
     def tasks(self) -> int:
-        """A source has one task; the partitions of a sink's topics are shared by as many as it may have."""
+        """The task count. A source has one task; a sink's tasks share its partitions."""
         return 1 if self.is_source else self.common.tasks_max
 
     def make(self) -> Connector:
@@ -212,12 +241,12 @@ class ConnectorConfig:
 
 
 def check(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
-    """The configuration of a connector. Raises BadSettings with everything that is wrong, and opens nothing."""
+    """Validate a connector's configuration without opening anything. Raises BadSettings with all problems."""
     if "connector.class" not in given:
-        raise BadSettings({"connector.class": "it is missing; it says which connector this is"})
+        raise BadSettings({"connector.class": "missing required setting"})
     if not given.get("name"):
-        raise BadSettings({"name": "it is missing; every connector has one"})
-    resolved = worker.providers.resolve(given)
+        raise BadSettings({"name": "missing required setting"})
+    resolved = worker.resolve(given)
     kind = find(resolved["connector.class"])
     is_source = issubclass(kind, SourceConnector)
     group: type[SourceSettings | SinkSettings] = SourceSettings if is_source else SinkSettings
@@ -254,7 +283,7 @@ def check(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
 
 
 def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]:
-    """Java's settings of a producer or consumer as librdkafka's."""
+    """Translate Java producer or consumer settings to librdkafka's, and validate them."""
     try:
         found = {_RENAMED.get(name, name): value for name, value in from_java(overrides).items()}
     except ValueError as error:
@@ -272,7 +301,7 @@ def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]
     return found
 
 
-# What Kafka Connect has for every connector and we do not serve.
+# Settings that every Kafka Connect connector has and that Moldau does not support.
 _OF_KAFKA = (
     *("transforms", "predicates", "header.converter", "config.action.reload", "errors.retry.", "topic.creation."),
     *("offsets.storage.topic", "admin.override.", "producer.override.", "consumer.override.", "tasks.max.enforce"),
@@ -281,19 +310,19 @@ _OF_KAFKA = (
 
 
 def _not_served(name: str, why: str) -> str:
-    return "Moldau does not serve this setting of Kafka Connect; remove it" if name.startswith(_OF_KAFKA) else why
+    return "Moldau does not support this Kafka Connect setting; remove it" if name.startswith(_OF_KAFKA) else why
 
 
 def _together(settings: SourceSettings | SinkSettings, worker: WorkerSettings) -> dict[str, str]:
     if isinstance(settings, SourceSettings):
         if settings.support == "required" and worker.exactly_once == "disabled":
-            return {"exactly.once.support": "it is required, and the worker has exactly.once.source.support=disabled"}
+            return {"exactly.once.support": "it is required, but the worker has exactly.once.source.support=disabled"}
         return {}
     problems = {}
     if bool(settings.topics) == (settings.pattern is not None):
         problems["topics"] = "a sink needs either topics or topics.regex"
     if settings.dead_letters is not None and settings.tolerance == "none":
-        problems["errors.deadletterqueue.topic.name"] = "it gets records only with errors.tolerance=all"
+        problems["errors.deadletterqueue.topic.name"] = "requires errors.tolerance=all"
     if settings.dead_letters in settings.topics:
         problems["errors.deadletterqueue.topic.name"] = "the sink reads this topic itself"
     return problems

@@ -1,26 +1,29 @@
-"""The settings that a connector declares, and how a text becomes a checked value.
+"""The settings that a connector declares.
 
     class FileSource(SourceConnector):
         topic = Setting("topic", str, doc="The topic that gets the lines.")
         batch = Setting("batch.size", int, 2000, least=1, doc="Lines in a batch, at most.")
 
-In the connector, `self.topic` is a str and `self.batch` an int. Never here: the settings of the worker.
+In the connector, `self.topic` is a str and `self.batch` an int. Values are parsed and checked by
+`moldau.core.base.options`. Only the declaration is separate, because `Setting` is public API: it can be required or
+None, ignores case in choices, and all problems are reported at once, as Connect's REST API needs.
 """
 
 from __future__ import annotations
 
 import difflib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, overload
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import HIDDEN, parse_value, violation
 
 T = TypeVar("T")
 
 
 class BadSettings(ConfigError):
-    """Settings that cannot be: `problems` has the reason under each one's name."""
+    """Invalid settings. `problems` maps each one's name to the reason."""
 
     def __init__(self, problems: Mapping[str, str]) -> None:
         super().__init__("; ".join(f"{name}: {why}" for name, why in problems.items()))
@@ -29,12 +32,12 @@ class BadSettings(ConfigError):
 
 @dataclass(frozen=True)
 class Secret:
-    """A password, which no log and no REST answer shows."""
+    """A password, which logs and REST responses never show."""
 
     value: str = field(repr=False)
 
     def __str__(self) -> str:
-        return "[hidden]"
+        return HIDDEN
 
 
 class _Required:
@@ -44,12 +47,22 @@ class _Required:
 
 REQUIRED = _Required()
 
+# Kafka's names of the supported types.
+TYPE_NAMES: dict[Any, str] = {
+    str: "STRING",
+    int: "LONG",
+    float: "DOUBLE",
+    bool: "BOOLEAN",
+    list[str]: "LIST",
+    Secret: "PASSWORD",
+}
+
 
 class Setting(Generic[T]):
-    """One declared setting. Without a default it must be given; None as the default means that it may be missing.
+    """A declared setting. Without a default it is required; a default of None makes it optional.
 
-    `type` is str, int, float, bool, list[str] (separated by commas) or Secret. `allowed` lists the values that can be,
-    `least` and `most` bound a number.
+    `type` is str, int, float, bool, list[str] (comma-separated) or Secret. `allowed` lists the valid values; `least`
+    and `most` bound a number.
     """
 
     @overload
@@ -89,8 +102,8 @@ class Setting(Generic[T]):
         least: float | None = None,
         most: float | None = None,
     ) -> None:
-        if type not in _PARSERS:
-            raise TypeError(f"setting {name}: the type is one of str, int, float, bool, list[str] and Secret")
+        if type not in TYPE_NAMES:
+            raise TypeError(f"setting {name}: the type must be one of str, int, float, bool, list[str] and Secret")
         self.name = name
         self.type = type
         self.default = default
@@ -113,35 +126,34 @@ class Setting(Generic[T]):
         return self if connector is None else connector.settings[self.name]
 
     def __set__(self, connector: object, value: T) -> None:
-        raise AttributeError(f"{self.name} is a setting: it is given when the connector is made")
+        raise AttributeError(f"{self.name} is a setting and cannot be assigned")
 
     def parse(self, text: str) -> Any:
-        """The value that `text` means. Raises ValueError, whose message says what can be."""
-        value = _PARSERS[self.type](text.strip())
-        if self.allowed:
-            return self._allowed(value)
-        if self.least is not None and value < self.least:
-            raise ValueError(f"{value} is less than {self.least}")
-        if self.most is not None and value > self.most:
-            raise ValueError(f"{value} is more than {self.most}")
-        return value
-
-    def _allowed(self, value: Any) -> Any:
-        known = {str(each).lower(): each for each in self.allowed}
-        for each in value if isinstance(value, list) else [value]:
-            if str(each).lower() not in known:
-                raise ValueError(f"{each!r} is none of {', '.join(map(str, self.allowed))}")
-        return [known[each.lower()] for each in value] if isinstance(value, list) else known[str(value).lower()]
+        """Parse and check `text`. Raises ValueError."""
+        is_list = self.type == list[str]
+        try:
+            value: Any = parse_value(text, tuple if is_list else self.type, TYPE_NAMES[self.type])
+        except ValueError as error:
+            raise ValueError(f"Invalid value {text.strip()!r}: {error}") from None
+        if self.type is Secret:
+            value = Secret(value)
+        spelled = {str(each).lower(): each for each in self.allowed}
+        items = [spelled.get(str(each).lower(), each) for each in (value if is_list else [value])]
+        bounds = (None, None) if self.allowed else (self.least, self.most)
+        for item in items:
+            if why := violation(item, *bounds, [str(each) for each in self.allowed]):
+                raise ValueError(f"Invalid value {item!r}: {why}")
+        return items if is_list else items[0]
 
 
 def declared(connector: type[Any]) -> dict[str, Setting[Any]]:
-    """The settings of a class and its bases, by name, in the order in which they stand there."""
+    """The settings of a class and its bases, by name, in declaration order."""
     found = [each for base in reversed(connector.__mro__) for each in vars(base).values() if isinstance(each, Setting)]
     return {each.name: each for each in found}
 
 
 def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], owner: str) -> dict[str, Any]:
-    """The value of each known setting. Raises BadSettings with everything that is wrong."""
+    """The value of each known setting. Raises BadSettings with all problems."""
     problems: dict[str, str] = {}
     for name in given:
         if name not in known:
@@ -151,7 +163,7 @@ def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], 
     for name, setting in known.items():
         if name not in given:
             if setting.required:
-                problems[name] = f"it is missing; {setting.doc}"
+                problems[name] = f"missing required setting. {setting.doc}"
             values[name] = setting.default
             continue
         try:
@@ -161,36 +173,3 @@ def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], 
     if problems:
         raise BadSettings(problems)
     return values
-
-
-def _boolean(text: str) -> bool:
-    if text.lower() not in ("true", "false"):
-        raise ValueError(f"{text!r} is neither true nor false")
-    return text.lower() == "true"
-
-
-def _number(kind: Callable[[str], Any], what: str) -> Callable[[str], Any]:
-    def parse(text: str) -> Any:
-        try:
-            value = kind(text)
-        except ValueError:
-            raise ValueError(f"{text!r} is no {what}") from None
-        if value != value:
-            raise ValueError(f"{text!r} is no {what}")
-        return value
-
-    return parse
-
-
-def _list(text: str) -> list[str]:
-    return [item.strip() for item in text.split(",") if item.strip()]
-
-
-_PARSERS: dict[Any, Callable[[str], Any]] = {
-    str: str,
-    int: _number(int, "whole number"),
-    float: _number(float, "number"),
-    bool: _boolean,
-    list[str]: _list,
-    Secret: Secret,
-}

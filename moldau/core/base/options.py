@@ -1,8 +1,8 @@
-"""One table of options: parse, check, document.
+"""Option tables: one declaration parses, validates and documents a setting.
 
-A config is a frozen dataclass whose fields are made by `option(...)`; the field's annotation is its
-type (int, float, bool, str, or tuple[str, ...] for comma-separated lists). Keys are Kafka's names.
-Impossible values raise `ConfigError` with Kafka's wording, so that requests can be answered with it.
+A config is a frozen dataclass whose fields are declared with `option(...)`. The field's annotation is its type: int,
+float, bool, str, or tuple[str, ...] for comma-separated lists. Keys are Kafka's names, and invalid values raise
+`ConfigError` with Kafka's wording, so that responses can carry it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 import math
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypedDict, TypeVar, Unpack, get_type_hints
 
@@ -25,12 +25,12 @@ SHORT_MAX = (1 << 15) - 1
 INT_MAX = (1 << 31) - 1
 LONG_MAX = (1 << 63) - 1
 
-HIDDEN = "[hidden]"  # what is shown in place of a secret
+HIDDEN = "[hidden]"  # shown in place of a secret
 
-# When a broker's option may change; Kafka's words for it.
-READ_ONLY = "read-only"  # at a start
-PER_BROKER = "per-broker"  # while it runs, for one broker
-CLUSTER_WIDE = "cluster-wide"  # while it runs, for one broker or for all at once
+# Kafka's update modes of a broker option.
+READ_ONLY = "read-only"  # needs a restart
+PER_BROKER = "per-broker"  # dynamic, for one broker
+CLUSTER_WIDE = "cluster-wide"  # dynamic, for one broker or as the default of all
 
 _WHOLE = re.compile(r"[+-]?[0-9]+", re.ASCII)
 _BOUNDS = {"SHORT": SHORT_MAX, "INT": INT_MAX, "LONG": LONG_MAX}
@@ -43,10 +43,9 @@ Value = int | float | bool | str | tuple[str, ...]
 class Option:
     """One row of the table.
 
-    `acted_on=False`: accepted, checked and shown, but nothing acts on it. `internal`: accepted, but shown only where
-    it is set. `nullable`: while nobody sets it, Kafka shows no value. `secret`: no text or answer may show its
-    value. `doubt` says why an allowed value is hardly what somebody meant. `update` says when a broker's option may
-    change; a topic's always may.
+    `acted_on=False`: accepted, validated and shown, but without effect. `internal`: shown only where it is set.
+    `nullable`: Kafka shows no value unless it is set. `secret`: its value is never shown. `doubt` returns a warning for
+    a valid but suspicious value. `update`: a broker option's update mode; topic options are always dynamic.
     """
 
     key: str
@@ -77,22 +76,22 @@ class Option:
         return {bool: "BOOLEAN", float: "DOUBLE", tuple: "LIST"}.get(self.type, "STRING")
 
     def parse(self, text: str) -> Value:
-        """The value behind `text`. Raises ConfigError when it cannot be."""
+        """Parse and validate `text`. Raises ConfigError."""
         value = self._convert(text)
         for shown, problem in self._problems(value):
             raise self._impossible(shown, problem)
         return value
 
     def asks_in_vain(self, text: str) -> bool:
-        """Whether nothing acts on the option, and `text` is not what is done anyway: its default."""
+        """Whether `text` sets an option without effect to something other than its default."""
         return not self.acted_on and self.text(self._convert(text)) != self.text(self.default)
 
     def doubts(self, text: str) -> str | None:
-        """What to warn of in a value that is allowed; None for nothing."""
+        """A warning about a valid value, or None."""
         return None if self.doubt is None else self.doubt(self._convert(text))
 
     def text(self, value: Value) -> str:
-        """`value` as Kafka writes it in config answers and files."""
+        """`value` as Kafka writes it in responses and files."""
         if isinstance(value, bool):
             return "true" if value else "false"
         if isinstance(value, tuple):
@@ -100,52 +99,65 @@ class Option:
         return java_double(value) if isinstance(value, float) else str(value)
 
     def _convert(self, text: str) -> Value:
-        stripped = text.strip()
-        if self.type is bool:
-            lowered = stripped.lower()
-            if lowered not in ("true", "false"):
-                raise self._impossible(text, "Expected value to be either true or false")
-            return lowered == "true"
-        if self.type is int:
-            bound = _BOUNDS[self.kind]
-            if not _WHOLE.fullmatch(stripped) or not -bound - 1 <= int(stripped) <= bound:
-                raise self._impossible(text, f"Not a number of type {self.kind}")
-            return int(stripped)
-        if self.type is float:
-            try:
-                number = float(stripped)
-            except ValueError:
-                number = math.nan
-            if not math.isfinite(number) or "_" in stripped:
-                raise self._impossible(text, "Not a number of type DOUBLE")
-            return number
-        if self.type is tuple:
-            parts = tuple(part.strip() for part in stripped.split(",")) if stripped else ()
-            if self.choices and "" in parts:
+        try:
+            value = parse_value(text, self.type, self.kind)
+        except ValueError as error:
+            raise self._impossible(text, str(error)) from None
+        if isinstance(value, tuple) and self.choices:
+            if text.strip() and len(value) <= text.count(","):
                 raise ConfigError(f"Configuration '{self.key}' values must not be empty.")
-            if self.choices:
-                parts = tuple(dict.fromkeys(parts))  # Kafka counts a word once, however often it stands there
-            return tuple(part for part in parts if part)
-        return stripped
+            return tuple(dict.fromkeys(value))  # Kafka ignores duplicates
+        if self.type in (int, float) and not self._is_java_number(text.strip()):
+            raise self._impossible(text, f"Not a number of type {self.kind}")
+        return value
+
+    def _is_java_number(self, text: str) -> bool:
+        """Python also parses underscores, infinities and integers of any size."""
+        if self.type is float:
+            return math.isfinite(float(text)) and "_" not in text
+        bound = _BOUNDS[self.kind]
+        return _WHOLE.fullmatch(text) is not None and -bound - 1 <= int(text) <= bound
 
     def _impossible(self, text: str, why: str) -> ConfigError:
         shown = HIDDEN if self.secret else text
         return ConfigError(f"Invalid value {shown} for configuration {self.key}: {why}")
 
     def _problems(self, value: Value) -> Iterator[tuple[str, str]]:
-        """What is wrong with a value of the right type: the part that Kafka shows, and why."""
-        if isinstance(value, (int, float)) and not isinstance(value, bool):
-            if self.at_least is not None and value < self.at_least:
-                yield self.text(value), f"Value must be at least {self.at_least}"
-            if self.at_most is not None and value > self.at_most:
-                yield self.text(value), f"Value must be no more than {self.at_most}"
-        if self.choices:
-            for part in value if isinstance(value, tuple) else (str(value),):
-                if part not in self.choices:
-                    yield part, f"String must be one of: {', '.join(self.choices)}"
+        """The problems of a value of the right type: the part that Kafka shows, and the reason."""
+        for part in value if isinstance(value, tuple) else (value,):
+            if problem := violation(part, self.at_least, self.at_most, self.choices):
+                yield self.text(part), problem
         problem = self.check(value) if self.check is not None else None
         if problem is not None:
             yield f"[{', '.join(value)}]" if isinstance(value, tuple) else self.text(value), problem
+
+
+def parse_value(text: str, kind: type, kind_name: str) -> Value:
+    """`text` as a bool, int, float or tuple; for any other `kind`, as a str. Raises ValueError with the reason."""
+    text = text.strip()
+    if kind is bool:
+        if text.lower() not in ("true", "false"):
+            raise ValueError("Expected value to be either true or false")
+        return text.lower() == "true"
+    if kind in (int, float):
+        try:
+            number = int(text) if kind is int else float(text)
+        except ValueError:
+            number = math.nan
+        if number != number:
+            raise ValueError(f"Not a number of type {kind_name}")
+        return number
+    return tuple(part.strip() for part in text.split(",") if part.strip()) if kind is tuple else text
+
+
+def violation(value: object, at_least: float | None, at_most: float | None, choices: Sequence[str]) -> str | None:
+    """Why a value or list item is outside its range or choices; None if it is valid."""
+    if isinstance(value, int | float) and not isinstance(value, bool):
+        if at_least is not None and value < at_least:
+            return f"Value must be at least {at_least}"
+        if at_most is not None and value > at_most:
+            return f"Value must be no more than {at_most}"
+    return f"String must be one of: {', '.join(choices)}" if choices and str(value) not in choices else None
 
 
 def java_double(value: float) -> str:
@@ -160,17 +172,17 @@ def java_double(value: float) -> str:
 
 
 class Limits(TypedDict, total=False):
-    """What an option's value may be, and whether anything acts on it yet; see `Option`."""
+    """The optional arguments of `option`; see `Option`."""
 
     at_least: float
     at_most: float
     choices: tuple[str, ...]
-    check: Callable[[Any], str | None]  # says what is wrong, or None
+    check: Callable[[Any], str | None]  # returns the problem, or None
     acted_on: bool
     internal: bool
     nullable: bool
     secret: bool
-    doubt: Callable[[Any], str | None]  # says what was meant otherwise, or None
+    doubt: Callable[[Any], str | None]  # returns a warning, or None
     update: str
 
 
@@ -184,7 +196,7 @@ _tables: dict[type[Any], Mapping[str, Option]] = {}
 
 
 def table(config: type[Any]) -> Mapping[str, Option]:
-    """The rows of a config dataclass, by key, in the order they were declared. Made once: it takes milliseconds."""
+    """The rows of a config dataclass by key, in declaration order. Cached, because it takes milliseconds."""
     found = _tables.get(config)
     if found is not None:
         return found
@@ -200,10 +212,9 @@ def table(config: type[Any]) -> Mapping[str, Option]:
 
 
 def parse(config: type[C], settings: Mapping[str, str], base: C | None = None) -> C:
-    """A config from texts by key, over `base` or the defaults.
+    """Build a config from strings by key, on top of `base` or the defaults.
 
-    Raises ConfigError for an impossible value or a key that the table does not have; callers that
-    tolerate unknown keys take them out first.
+    Raises ConfigError for an invalid value or an unknown key. Callers that tolerate unknown keys remove them first.
     """
     rows = table(config)
     values: dict[str, Value] = {}

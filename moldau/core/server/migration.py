@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from moldau.core.base.config_providers import is_reference
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option
 from moldau.core.server import kafka_keys
-from moldau.core.server.config_providers import is_reference
 from moldau.core.server.configs import options
 
 ACTED_ON = "acted on"

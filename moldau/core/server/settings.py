@@ -17,12 +17,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from moldau.core.base.config_providers import CredentialsAway, Providers
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.core.base.text import decode_text
 from moldau.core.server import jaas_file, kafka_keys, variables
-from moldau.core.server.config_providers import CredentialsAway, Providers
 from moldau.core.server.security_config import listener_options
 
 

@@ -110,7 +110,7 @@ def test_values_may_stand_elsewhere(tmp_path: Path) -> None:
     provider = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
     file.write_text(f"config.providers=env\nconfig.providers.env.class={provider}\nnode.id=${{env:ID}}\n")
     assert loaded(files=[str(file)], environment={"ID": "7"}) == Settings({"node.id": "7"}, [], {"node.id": str(file)})
-    with pytest.raises(ConfigError, match=r"server.properties: \$\{env:ID\} finds nothing"):
+    with pytest.raises(ConfigError, match=r"server.properties: \$\{env:ID\} has no value"):
         loaded(files=[str(file)])
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.config_providers import Providers, is_reference
+from moldau.core.base.config_providers import Providers, is_reference
 
 CLASSES = "org.apache.kafka.common.config.provider."
 
@@ -48,8 +48,8 @@ def test_what_is_no_reference_is_text() -> None:
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("${env:ABSENT}", r"\$\{env:ABSENT\} finds nothing"),
-        ("${env:HOME}", "finds nothing"),
+        ("${env:ABSENT}", r"\$\{env:ABSENT\} has no value"),
+        ("${env:HOME}", "HOME does not match allowlist.pattern"),
         ("${odd:a:b}", "only Kafka's own .* not com.example.Vault"),
         ("${file:/no/such:key}", "No such file"),
         ("${dir:/allowed/../etc:passwd}", "not within allowed.paths"),

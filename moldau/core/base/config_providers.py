@@ -1,0 +1,100 @@
+"""Config providers (KIP-297), for the broker and Connect: `${PROVIDER:[PATH:]KEY}` in a setting is an external value.
+
+    config.providers=secrets
+    config.providers.secrets.class=org.apache.kafka.common.config.provider.FileConfigProvider
+    config.providers.secrets.param.allowed.paths=/etc/kafka/secrets
+    ssl.key.password=${secrets:/etc/kafka/secrets/tls.properties:key.password}
+
+Kafka's three built-in classes are supported: properties files, files in a directory, and environment variables. As in
+Kafka, a reference to an undeclared provider stays literal text. A reference without a value is an error, whereas Kafka
+would use the reference itself as the password.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.properties import decode_properties, parse_properties
+from moldau.core.base.text import decode_text
+
+KEY = "config.providers"
+PACKAGE = "org.apache.kafka.common.config.provider."
+CREDENTIALS = "/run/credentials/"  # where systemd puts a unit's secrets
+
+_REFERENCE = re.compile(r"\$\{([^:}]*):(?:([^}]*?):)?([^}]*)\}")
+
+
+class CredentialsAway(ConfigError):
+    """A systemd unit's secrets are missing: they exist only while it runs."""
+
+
+class Providers:
+    """The providers that `texts`, all settings by key, declare.
+
+    `strict`, for Connect, rejects what the broker has always tolerated: a directory key that is not a plain file name,
+    a directory file in Latin-1, and a path for a variable.
+    """
+
+    def __init__(self, texts: Mapping[str, str], environment: Mapping[str, str], *, strict: bool = False) -> None:
+        self._texts = texts
+        self._environment = environment
+        self._strict = strict
+        self._names = {name.strip() for name in texts.get(KEY, "").split(",")} - {""}
+
+    def expanded(self, text: str) -> str:
+        """`text` with its references replaced. Raises ConfigError, whose message contains no value."""
+        return _REFERENCE.sub(self._value, text) if self._names and "${" in text else text
+
+    def _value(self, reference: re.Match[str]) -> str:
+        name, path, key = reference.groups()
+        if name not in self._names:
+            return reference[0]
+        found = self._lookup(name, path or "", key)
+        if found is None:
+            raise ConfigError(f"{reference[0]} has no value")
+        return found
+
+    def _lookup(self, name: str, path: str, key: str) -> str | None:
+        class_name = self._texts.get(f"{KEY}.{name}.class", "").strip()
+        allowed = self._texts.get(f"{KEY}.{name}.param.allowed.paths", "")
+        if class_name == f"{PACKAGE}FileConfigProvider":
+            return _read(Path(path), allowed, lambda data: parse_properties(decode_properties(data, path)).get(key))
+        if class_name == f"{PACKAGE}DirectoryConfigProvider":
+            if self._strict and (not key or Path(key).name != key):
+                raise ConfigError(f"{key!r} is not the name of a file in {path}")
+            file, decode = Path(path, key), decode_text if self._strict else decode_properties
+            # The line ending that an editor or `echo` adds is not part of a password.
+            return _read(file, allowed, lambda data: decode(data, str(file)).rstrip("\r\n"))
+        if class_name == f"{PACKAGE}EnvVarConfigProvider":
+            if self._strict and path:
+                raise ConfigError(f"variables have no path: write ${{{name}:NAME}}")
+            if not re.fullmatch(self._texts.get(f"{KEY}.{name}.param.allowlist.pattern", ".*").strip(), key):
+                raise ConfigError(f"{key} does not match allowlist.pattern")
+            return self._environment.get(key)
+        given = class_name or "one without a class"
+        raise ConfigError(f"provider {name}: only Kafka's own providers can be loaded, not {given}")
+
+
+def is_reference(text: str) -> bool:
+    """Whether `text` contains a provider reference."""
+    return _REFERENCE.search(text) is not None
+
+
+def _read(path: Path, allowed_paths: str, pick: Callable[[bytes], str | None]) -> str | None:
+    """What `pick` finds in a file. Neither `..` nor a symbolic link may lead out of `allowed_paths`, if it is set."""
+    resolved = Path(os.path.realpath(path))
+    allowed = [os.path.realpath(each.strip()) for each in allowed_paths.split(",") if each.strip()]
+    if allowed and not any(map(resolved.is_relative_to, allowed)):
+        raise ConfigError(f"{path} is not within allowed.paths")
+    try:
+        return pick(resolved.read_bytes())
+    except OSError as error:
+        if isinstance(error, FileNotFoundError) and str(path.absolute()).startswith(CREDENTIALS):
+            raise CredentialsAway(f"{path} is there only while its unit runs") from None
+        raise ConfigError(f"{path}: {error.strerror}") from None
+    except ValueError:
+        raise ConfigError(f"{path}: not a valid properties file") from None
