@@ -1,6 +1,6 @@
-"""Clicks of made-up visitors, counted while they come: a broker, the program of pages.py, and its queries.
+"""Counts the clicks of simulated visitors: a broker, the program in pages.py, and its queries.
 
-Without -b it brings a broker along, whose data is gone at the end.
+Without -b it starts a temporary broker.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ def prepare(address: str) -> Producer:
     admin = AdminClient({"bootstrap.servers": address, "log_level": 5})
     wanted = [NewTopic(topic, 4, -1) for topic in ("views", "users", "views-per-minute")]
     for made in admin.create_topics(wanted).values():
-        made.exception()  # it may be there from an earlier run
-    # It may end after the broker, which is no news.
+        made.exception()  # it may exist from an earlier run
+    # The producer may outlive the broker: do not log that.
     settings = {"bootstrap.servers": address, "partitioner": "murmur2_random", "log_level": 2}
     producer = Producer(settings)
     for user, country in COUNTRIES.items():
@@ -70,7 +70,7 @@ async def main(options: argparse.Namespace) -> None:
             address = (await stack.enter_async_context(Broker())).bootstrap_servers
         producer = await asyncio.to_thread(prepare, address)
         command = [sys.executable, "-m", "moldau", "streams", "run", "pages:app", "-b", address, "--http", options.http]
-        if options.bootstrap is None:  # what a snapshot would be of is gone at the end
+        if options.bootstrap is None:  # the broker is temporary, so snapshots would be useless
             command += ["-X", "moldau.snapshot.interval.ms=0"]
         program = subprocess.Popen(command, cwd=HERE)
         # Not on this loop: the broker is on it, and the program commits before it ends.
@@ -82,7 +82,7 @@ async def main(options: argparse.Namespace) -> None:
         shown: list[str] = []
         while not stopping.is_set():
             if program.poll() is not None:
-                raise SystemExit("the program ended; its reason stands above")
+                raise SystemExit("the program ended; see the error above")
             lines = await asyncio.to_thread(top, options.http)
             if lines and lines != shown:
                 shown = lines
@@ -97,7 +97,7 @@ async def main(options: argparse.Namespace) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("-b", "--bootstrap", metavar="HOST:PORT", help="a Kafka that runs already")
-    parser.add_argument("--http", default="127.0.0.1:8084", help="where the program answers. Default: %(default)s")
-    parser.add_argument("--once", action="store_true", help="count the clicks that are there, show them, and end")
+    parser.add_argument("-b", "--bootstrap", metavar="HOST:PORT", help="use a running Kafka cluster")
+    parser.add_argument("--http", default="127.0.0.1:8084", help="the address for queries. Default: %(default)s")
+    parser.add_argument("--once", action="store_true", help="count the existing clicks, show the result, and exit")
     asyncio.run(main(parser.parse_args()))

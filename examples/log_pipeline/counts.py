@@ -14,6 +14,6 @@ class Event(msgspec.Struct):
 
 app = App("log-counts")
 events = app.stream("log-events", value=Event)
-# Old files and new ones come together: a minute may get more lines at any time, so it has no window that closes.
+# Old and new files are read together, so any minute may still get lines: group by minute instead of a window.
 per_minute = events.group_by("severity", minute=col("timestamp") // 60_000 * 60_000).aggregate("per-minute", n=count())
 per_minute.to("log-counts")

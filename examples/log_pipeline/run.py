@@ -1,7 +1,7 @@
-"""This machine's log files through a topic into a database: every event, and the counts per minute and severity.
+"""Loads this machine's log files through a topic into a database: every event, and counts per minute and severity.
 
-A broker, two connectors and a stream program, each as a user would start it. Without -b the broker is brought along.
-Its data and the database are in --data-dir: a second run goes on where the first one ended.
+It runs two connectors and a stream program as a user would, and without -b also a broker. All data is in --data-dir, so
+a second run resumes where the first one ended.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def show(database: Engine) -> None:
 def create_topics(address: str) -> None:
     admin = AdminClient({"bootstrap.servers": address, "log_level": 5})
     for made in admin.create_topics([NewTopic(topic, 4, -1) for topic in ("log-events", "log-counts")]).values():
-        made.exception()  # it may be there from an earlier run
+        made.exception()  # it may exist from an earlier run
 
 
 async def main(options: argparse.Namespace) -> None:
@@ -71,7 +71,7 @@ async def main(options: argparse.Namespace) -> None:
         if options.once:
             for words in stages:
                 if await (await start(*words)).wait():
-                    raise SystemExit(f"moldau {' '.join(words)} failed; its reason stands above")
+                    raise SystemExit(f"moldau {' '.join(words)} failed; see the error above")
             show(database)
             return
         running = [await start(*words) for words in stages]
@@ -94,9 +94,9 @@ if __name__ == "__main__":
     parser.add_argument(
         "files", nargs="?", default="/var/log", help="files, folders and patterns. Default: %(default)s"
     )
-    parser.add_argument("-b", "--bootstrap", metavar="HOST:PORT", help="a Kafka that runs already")
+    parser.add_argument("-b", "--bootstrap", metavar="HOST:PORT", help="use a running Kafka cluster")
     parser.add_argument("--data-dir", default="logs-data", help="default: %(default)s")
-    parser.add_argument("--database", metavar="URL", help="such as postgresql://user@host/db. Default: SQLite there")
+    parser.add_argument("--database", metavar="URL", help="such as postgresql://user@host/db. Default: SQLite")
     parser.add_argument("--http", default="", help="HOST:PORT where the program answers queries")
-    parser.add_argument("--once", action="store_true", help="work through what is there, show the counts, and end")
+    parser.add_argument("--once", action="store_true", help="process the existing lines, show the counts, and exit")
     asyncio.run(main(parser.parse_args()))

@@ -1,6 +1,6 @@
-"""An HTTP service of orders and payments. Its only state is its events: kill it, start it, and it goes on.
+"""An HTTP service for orders and payments. Its only state is its events, so it survives kill -9.
 
-Without -b it brings a broker along, whose data is in --data-dir, as is the view's database.
+Without -b it starts a broker. The broker's data and the view's database are in --data-dir.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ async def main(options: argparse.Namespace) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("-b", "--bootstrap", metavar="HOST:PORT", help="a Moldau broker that runs already")
+    parser.add_argument("-b", "--bootstrap", metavar="HOST:PORT", help="use a running Moldau broker")
     parser.add_argument("--data-dir", default="orders-data", help="default: %(default)s")
     parser.add_argument(
         "--port", type=int, default=8080, help="of the service; 0 takes a free one. Default: %(default)s"

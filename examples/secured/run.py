@@ -1,9 +1,9 @@
-"""Two teams on one broker, with TLS and SCRAM: each gets at its own topics, is refused the other's; it is on record.
+"""Two teams on one broker, with TLS and SCRAM: each can use only its own topics, and denials are audited.
 
     python examples/secured/run.py
 
-Everything is made for this run, in a directory that goes afterwards, with the commands that you would type. Ends with 0
-if each team was let in and kept out as it should be.
+Everything is created in a temporary directory, with the commands that you would type. Exits with 0 if each team was
+allowed and denied as expected.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Site:
         self._login(name, "SCRAM-SHA-512", self.moldau("user", "create", name, "--generate").strip())
 
     def client(self, name: str) -> dict[str, str]:
-        """Settings with which a client of confluent-kafka comes as `name`."""
+        """confluent-kafka settings that log in as `name`."""
         return {"bootstrap.servers": self.address, "log_level": "0", **self._logins[name]}
 
     def _login(self, name: str, mechanism: str, password: str) -> None:
@@ -121,7 +121,7 @@ def read(settings: dict[str, str], group: str, topic: str) -> str | KafkaError:
 
 
 def visit(site: Site, team: str, owner: str) -> bool:
-    """What `team` gets at of `owner`'s; whether that is as it should be."""
+    """Have `team` use `owner`'s topic. Returns whether the outcome is as expected."""
     settings, topic = site.client(team), f"{owner}.orders"
     written = write(settings, topic, f"an order of {team}")
     found = read(settings, f"{team}.readers", topic)
@@ -133,7 +133,7 @@ def visit(site: Site, team: str, owner: str) -> bool:
 
 
 def show_trail(site: Site) -> int:
-    """What the audit log says of refusals; how many there are."""
+    """Print the denials in the audit log, and return their number."""
     events = [json.loads(line) for path in sorted((site.home / "audit").iterdir()) for line in path.open()]
     refusals = [event for event in events if event["type"] == "moldau.audit.authorization"]
     for event in refusals:

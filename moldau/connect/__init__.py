@@ -1,4 +1,4 @@
-"""Connectors: small classes that bring data into topics (sources) and out of them (sinks).
+"""The connector API: sources bring data into topics, and sinks take it out.
 
     class Lines(SourceConnector):
         path = Setting("file", str, doc="The file to read.")

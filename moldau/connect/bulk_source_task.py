@@ -1,9 +1,9 @@
-"""A source whose records go into topics in bulk, and what happens when that does not go well.
+"""The fast path of source tasks: the bulk producer, with librdkafka as the fallback.
 
-    in bulk, by `client.bulk_producer` -> any trouble -> record by record, by librdkafka, for a while -> in bulk ...
+    bulk producer -> any error -> librdkafka, record by record, for a while -> bulk producer ...
 
-Bulk takes less than half of the time and knows no way out of anything: a leader that moved, a record that is refused.
-Each life begins with the stored positions, so that nothing is lost or doubled between two of them.
+The bulk producer takes less than half the time but recovers from nothing, such as a leader change or a rejected record.
+Each run starts from the stored offsets, so switching loses and duplicates nothing.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-_FIRST_S, _LONGEST_S = 1.0, 600.0  # record by record; twice as long each time, while bulk does not last longer
+_FIRST_S, _LONGEST_S = 1.0, 600.0  # time on the fallback; doubles while the bulk path keeps failing sooner
 _FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 
 
 class Interrupted(Exception):
-    """It does not go on in bulk."""
+    """The bulk path cannot continue."""
 
 
 def run_source(
     config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: Task, tracer: Tracer | None
 ) -> None:
-    """Until a stop is asked for, or the source is at its end. Raises whatever goes wrong."""
+    """Run a source until a stop is requested or it reaches its end."""
     limit = TopicLimit(config, connection)
     while True:
         try:
@@ -63,16 +63,18 @@ def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Co
             ended = bulk.run()
         except Interrupted as error:
             if task.stopping.asked:
-                logger.info("%s stops; what it had not stored comes after its next start: %s", config.name, error)
+                logger.info(
+                    "%s is stopping; uncommitted records are read again at the next start: %s", config.name, error
+                )
                 return
             went_well = task.records > stored and time.monotonic() - bulk.began_s > pause_s
             pause_s = _FIRST_S if went_well else min(2 * pause_s, _LONGEST_S)
-            logger.info("%s stores its records one by one for %.0f s: %s", config.name, pause_s, error)
+            logger.info("%s produces its records one by one for %.0f s: %s", config.name, pause_s, error)
             ended = SourceTask(config, worker, connection, task, None, pause_s).run()
 
 
 def in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, tracer: Tracer | None) -> bool:
-    """Whether a source's records may be stored in bulk: with transactions, and without what only librdkafka can do."""
+    """Whether a source can use the bulk producer: it needs transactions, and no feature that only librdkafka has."""
     return (
         worker.exactly_once == "enabled"
         and tracer is None
@@ -83,7 +85,7 @@ def in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connect
 
 
 class BulkSourceTask(SourceTask):
-    """A life in bulk. Also raises Interrupted."""
+    """One run with the bulk producer. Also raises Interrupted."""
 
     _bulk: BulkProducer
 
@@ -98,7 +100,7 @@ class BulkSourceTask(SourceTask):
                 self._bulk.close()
 
     def _begin(self) -> None:
-        """The first record does."""
+        """The first record begins the transaction."""
 
     def _produce(self, records: Sequence[SourceRecord]) -> None:
         if not records:
@@ -117,7 +119,7 @@ class BulkSourceTask(SourceTask):
         self._count(records.topic, len(values))
 
     def _send(self, topic: str, key: bytes | None, value: bytes | None, **_more: object) -> None:
-        """A position."""
+        """Send a source offset."""
         assert key is not None
         with self._producing():
             if value is None:

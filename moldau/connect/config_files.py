@@ -1,10 +1,10 @@
-"""Files with the settings of a worker and of connectors, as people write them: JSON, properties and TOML.
+"""Parses worker and connector configuration files: JSON, properties and TOML.
 
     JSON         {"name": "logs", "config": {"connector.class": ..., ...}}, the settings alone, or a list of either
     properties   name=logs, connector.class=...
     TOML         the same settings; or several connectors as [connectors.logs], beside the worker's own settings
 
-A file without `connector.class` has the worker's settings. Parsing only; no file is opened here.
+A file without `connector.class` holds the worker's settings.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CLASS = "connector.class"
 
 
 class Found(NamedTuple):
-    """What the files have. Each connector's settings have its name."""
+    """The settings in a set of files. Each connector's include its `name`."""
 
     worker: dict[str, str]
     connectors: list[dict[str, str]]
@@ -43,9 +43,9 @@ def read(files: Mapping[str, bytes]) -> Found:
                 continue
             own = settings.get("name", "")
             if not own:
-                raise ConfigError(f"{name}: name: it is missing; every connector has one")
+                raise ConfigError(f"{name}: name: missing required setting")
             if own in connectors:
-                raise ConfigError(f"{name}: there is a connector {own} in {connectors[own][0]} already")
+                raise ConfigError(f"{name}: connector {own} is already defined in {connectors[own][0]}")
             connectors[own] = (name, settings)
     return Found(worker, [settings for _, settings in connectors.values()])
 
@@ -65,30 +65,30 @@ def _parse(name: str, content: bytes) -> Iterator[dict[str, str]]:
     try:
         found = msgspec.json.decode(decode_text(content, name))
     except msgspec.DecodeError as error:
-        raise ConfigError(f"{name} is no JSON: {error}") from None
+        raise ConfigError(f"{name} is not valid JSON: {error}") from None
     for each in found if isinstance(found, list) else [found]:
         yield from_json(each, name)
 
 
 def from_json(content: Any, where: str) -> dict[str, str]:
-    """A connector as the REST API and JSON files have it. Raises ConfigError."""
+    """A connector's settings from the JSON of the REST API or of a file. Raises ConfigError."""
     if not isinstance(content, dict):
-        raise ConfigError(f"{where}: a connector is an object with name and config")
+        raise ConfigError(f"{where}: a connector must be an object with name and config")
     if not isinstance(content.get("config"), dict):
         return texts(content, where)
     unknown = content.keys() - {"name", "config"}
     if unknown:
-        raise ConfigError(f"{where}: {', '.join(sorted(unknown))}: beside config there is only name")
+        raise ConfigError(f"{where}: {', '.join(sorted(unknown))}: only name and config are allowed")
     settings = texts(content["config"], where)
     if content.get("name") is not None:
         own = _text("name", content["name"], where)
         if settings.setdefault("name", own) != own:
-            raise ConfigError(f"{where}: the connector is called {own}, and in its config {settings['name']}")
+            raise ConfigError(f"{where}: the connector is named {own}, but its config says {settings['name']}")
     return settings
 
 
 def texts(settings: Mapping[str, Any], where: str) -> dict[str, str]:
-    """Settings as texts. Raises ConfigError for a value that is none."""
+    """Settings as strings. Raises ConfigError for a value that has no string form."""
     return {name: _text(name, value, where) for name, value in settings.items()}
 
 
@@ -100,7 +100,7 @@ def _text(name: str, value: Any, where: str) -> str:
     if isinstance(value, list) and all(isinstance(each, str | int | float) for each in value):
         return ",".join(_text(name, each, where) for each in value)
     raise ConfigError(
-        f"{where}: {name}: a setting is a text, a number, true or false, not {msgspec.json.encode(value).decode()}"
+        f"{where}: {name}: must be a string, a number, true or false, not {msgspec.json.encode(value).decode()}"
     )
 
 
@@ -119,7 +119,7 @@ def _toml(name: str, content: bytes) -> Iterator[dict[str, str]]:
 
 
 def _flat(table: Mapping[str, Any], start: str = "") -> Iterator[tuple[str, Any]]:
-    """`connector.class` is a table in a table for TOML, and one name for us."""
+    """Flatten tables into dotted names: TOML parses `connector.class` as a nested table."""
     for name, value in table.items():
         if isinstance(value, dict):
             yield from _flat(value, f"{start}{name}.")

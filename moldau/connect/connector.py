@@ -1,7 +1,7 @@
-"""What a connector is: a class with declared settings, made and driven by a worker.
+"""The base classes of connectors. A worker creates a connector and calls its methods, one at a time.
 
-All calls of one connector come one after the other. It raises whatever goes wrong: the worker reports it, waits, and
-starts a new one from what is stored. Never here: topics, converters, transactions; a connector knows none of them.
+A connector raises on any failure: the worker reports it, backs off, and starts a new instance from the stored offsets.
+Converters and transactions are the worker's job.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from moldau.worker.user_code import require_sync
 
 
 class BadRecords(Exception):
-    """Records that the target will never take: `reasons` by their index in what `put` was given.
+    """Records that the target will never accept. `reasons` is keyed by their index in the batch.
 
-    Raise it before any record of the batch is written. The worker drops these or keeps them in the dead-letter topic,
-    if `errors.tolerance` says so, and gives the others to `put` again.
+    Raise it before writing any record of the batch. If `errors.tolerance` allows, the worker skips them or sends them
+    to the dead letter queue, and passes the rest to `put` again.
     """
 
     def __init__(self, reasons: Mapping[int, str]) -> None:
@@ -29,27 +29,27 @@ class BadRecords(Exception):
 
 
 class Connector:
-    """What sources and sinks share.
+    """The common base of sources and sinks.
 
-    Write `start` and not `__init__`: a connector is also made to check its settings.
+    Initialize in `start`, not `__init__`: a connector is also instantiated just to validate its settings.
     """
 
     version: ClassVar[str] = "1"
-    once = False  # whether the worker ends when there is nothing more: what waits for more is to come out then
+    once = False  # the worker exits at the end of the input, so emit anything that is held back
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Raises BadSettings."""
         _require_plain_methods(type(self))
         self.name = name
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
-        self.counts: Counter[str] = Counter()  # what is worth a metric: self.counts["unparsed_lines"] += 1
+        self.counts: Counter[str] = Counter()  # exported as metrics: self.counts["unparsed_lines"] += 1
         self.check()
 
     def check(self) -> None:
-        """Raise BadSettings where settings do not go together. Open nothing and wait for nothing here."""
+        """Raise BadSettings for an invalid combination of settings. Do not open anything or block here."""
 
     def stop(self) -> None:
-        """Let go of everything. Called once, also where `start` failed."""
+        """Release all resources. Called once, even if `start` failed."""
 
     def interrupt(self) -> None:
         """Cancel the call that is blocked, so that it raises. The only method that is called from another thread.
@@ -59,9 +59,9 @@ class Connector:
 
 
 class SourceConnector(Connector, ABC):
-    """Reads somewhere, for topics."""
+    """Reads records from an external system."""
 
-    gives_same_keys = False  # whether all its batches are `SameKeyRecords`, which a worker stores in fewer steps
+    gives_same_keys = False  # all batches are `SameKeyRecords`, which enables the worker's fast path
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
 
     @property
@@ -71,24 +71,24 @@ class SourceConnector(Connector, ABC):
 
     @abstractmethod
     def start(self, positions: Positions) -> None:
-        """Open the source and go on from `positions`, which is empty at the very first start."""
+        """Open the source and resume from `positions`, which is empty at the first start."""
 
     @abstractmethod
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """The next batch, as soon as there is one; None after `wait_s` seconds without any.
+        """Return the next batch as soon as there is one, or None after `wait_s` seconds.
 
-        The next call may come before the batch is stored. If that fails, a new connector starts before it.
+        The next call may come before the batch is committed. If the commit fails, a new instance reads it again.
         """
 
     def committed(self, positions: Positions) -> None:
-        """Everything before `positions` is stored for good. For sources that delete or release what was read."""
+        """Everything before `positions` is committed. For sources that delete or acknowledge what was read."""
         del positions
 
 
 class SinkConnector(Connector, ABC):
-    """Writes what stands in topics somewhere else."""
+    """Writes records to an external system."""
 
-    takes_rows = False  # whether it is quicker with RowRecords, where the worker can make them
+    takes_rows = False  # prefers RowRecords, which the worker passes when it can
     exact_numbers = False  # whether a JSON number comes as a Decimal if a float would change its digits
     stores_offsets = False  # whether `put` stores offsets with the data, so that a restart repeats no record
 
@@ -101,49 +101,49 @@ class SinkConnector(Connector, ABC):
         """Open the target."""
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        """These partitions come from now on.
+        """These partitions were assigned.
 
-        A sink that keeps its offsets with its data returns them, and each record counts once. For what is not in the
-        answer, the offsets of the consumer group hold: after a failure some records come again.
+        A sink that stores offsets with its data returns them, and gets each record exactly once. Other partitions
+        resume at the consumer group's offsets, so some records are redelivered after a failure.
         """
         del partitions
         return {}
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        """The user wants this stopped sink to go on elsewhere; None: from the start.
+        """Alter the offsets of this stopped sink; None resets them.
 
-        Called between `start` and `stop`. Only a sink that keeps its offsets with its data has something to do here;
-        those of the consumer group are changed after it.
+        Implement it only if the sink stores offsets in the target system. Called between `start` and `stop`, before the
+        consumer group's offsets are changed.
         """
         del offsets
 
     @abstractmethod
     def put(self, records: Sequence[SinkRecord]) -> None:
-        """Write records. Those of a partition come in their order. Raises BadRecords for what can never be written."""
+        """Write records, which are in order per partition. Raises BadRecords for those that can never be written."""
 
     def begin_put(self, records: Sequence[SinkRecord]) -> Callable[[], None]:
-        """`put` in two steps, for a target that works on while the worker reads the next records.
+        """`put` in two steps, so that the target works while the worker fetches the next records.
 
-        Send the records here, and wait for the answer in the function that is returned. Both may raise what `put` does.
-        The worker calls that function before it calls anything else of the sink but `stop`.
+        Send the records here, and wait for the response in the returned function. Both may raise what `put` raises. The
+        worker calls that function before any other method except `stop`.
         """
         self.put(records)
         return _answered
 
     def flush(self, written: Offsets) -> Offsets:
-        """Make durable what was put, and return how far it is; `written` is everything.
+        """Flush pending writes and return the offsets that are safe to commit. `written` covers all records put.
 
-        The consumer group commits what comes back. As it is here, it fits a `put` after which the records are durable.
+        The default suits a `put` whose records are durable when it returns.
         """
         return written
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """These partitions come no more. `flush` was called just before, unless others have them already."""
+        """These partitions were revoked. `flush` was called just before, unless they were already reassigned."""
         del partitions
 
 
 def _answered() -> None:
-    """For a `put` that waited for the answer."""
+    """Nothing is pending after a synchronous `put`."""
 
 
 _METHODS = (

@@ -1,7 +1,7 @@
-"""Converters: from values to the bytes of keys and values in topics, and back.
+"""Converters between values and the bytes of record keys and values.
 
-They do as Kafka Connect's of the same names do. JSON with schemas is `{"schema": {...}, "payload": ...}`; without them
-it is the payload alone. Kafka Connect's logical types have these forms in JSON:
+They behave like Kafka Connect's of the same names. JSON with schemas is `{"schema": {...}, "payload": ...}`; without
+them it is the payload alone. Kafka Connect's logical types have these forms in JSON:
 
     decimal    base64 of the unscaled number, or a JSON number with decimal.format=NUMERIC
     timestamp  milliseconds since 1970      date  days since 1970      time  milliseconds since midnight
@@ -26,7 +26,6 @@ from moldau.connect.json_numbers import NON_FINITE, exact_number, may_need_decim
 from moldau.connect.records import Rows, Schema, SchemaType, Texts
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
 
-UTC = UTC
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_DAY = _EPOCH.date()
 _MS = timedelta(milliseconds=1)
@@ -37,7 +36,7 @@ _DECODER = msgspec.json.Decoder()
 _EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
 _EXACT = Context(prec=MAX_PREC, traps=[Inexact])
 
-# What JSON has as it is.
+# Types that need no conversion for JSON.
 _PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw})
 
 _DATA = "org.apache.kafka.connect.data."
@@ -52,9 +51,9 @@ _LOGICAL_NAMES = {name: kind for kind, (_, name) in _LOGICAL.items()}
 
 _TYPE_NAMES = frozenset(get_args(SchemaType))
 
-_PASSES = 50  # batches
-_SHAPES_MAX = 100  # each has a class of its own, which stays
-_KNOWN_MAX = 1000  # schemas remembered; a source that makes one for each record gets no more
+_PASSES = 50  # batches to skip after the row reader failed
+_SHAPES_MAX = 100  # each needs a class, which is never freed
+_KNOWN_MAX = 1000  # cached schemas; bounds a source that creates one per record
 
 
 class ConversionFailed(ValueError):
@@ -69,7 +68,7 @@ class Converted(NamedTuple):
 
 
 class Converter(Protocol):
-    """All raise ConversionFailed. None stays None: a tombstone."""
+    """Methods raise ConversionFailed. None, a tombstone, stays None."""
 
     exact_numbers: bool = False  # whether a number without a schema is read as a Decimal if a float would change it
 
@@ -89,13 +88,13 @@ class Converter(Protocol):
         return [value for value, _ in found], [schema for _, schema in found]
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        """The same values as rows. None if they are no objects with the same fields, or if `decode_all` is as quick."""
+        """The values as rows. None unless they are objects with the same fields and this is faster."""
         del contents
         return None
 
 
 class ByteArrayConverter(Converter):
-    """Bytes as they are."""
+    """Passes bytes through."""
 
     def __init__(self, settings: Mapping[str, str]) -> None:
         parse_settings({}, settings, type(self).__name__)
@@ -113,7 +112,7 @@ class ByteArrayConverter(Converter):
 
 
 class StringConverter(Converter):
-    """Text. What is neither text nor bytes is written as JSON."""
+    """Text. Values other than str and bytes are written as JSON."""
 
     encoding = Setting("converter.encoding", str, "UTF-8", doc="The encoding of the text.")
 
@@ -121,9 +120,9 @@ class StringConverter(Converter):
         self.settings = parse_settings(declared(type(self)), settings, type(self).__name__)
         self._encoding = self.encoding
         try:
-            self._encoding = codecs.lookup(self._encoding).name  # with which Python is faster
+            self._encoding = codecs.lookup(self._encoding).name  # the canonical name is faster
         except LookupError:
-            raise BadSettings({"converter.encoding": f"there is no encoding {self._encoding}"}) from None
+            raise BadSettings({"converter.encoding": f"unknown encoding {self._encoding}"}) from None
 
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
         del schema
@@ -159,8 +158,8 @@ class _Envelope(msgspec.Struct, forbid_unknown_fields=True):
 class JsonConverter(Converter):
     """JSON, with its schema in each record or without."""
 
-    schemas = Setting("schemas.enable", bool, True, doc="Whether each record has its schema with it.")
-    cache = Setting("schemas.cache.size", int, _KNOWN_MAX, least=1, doc="How many schemas are remembered.")
+    schemas = Setting("schemas.enable", bool, True, doc="Whether each record includes its schema.")
+    cache = Setting("schemas.cache.size", int, _KNOWN_MAX, least=1, doc="How many schemas are cached.")
     decimals = Setting(
         "decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How decimals are written in JSON."
     )
@@ -190,7 +189,7 @@ class JsonConverter(Converter):
     def _schema_of(self, value: Any, schema: Schema | None) -> bytes:
         key: Any
         if schema is not None:
-            key = id(schema)  # held in the dict, so that nothing else gets its id
+            key = id(schema)  # the cache holds the object, so its id is not reused
         elif isinstance(value, dict):
             types = tuple(map(type, value.values()))
             key = (tuple(value), types) if _PLAIN.issuperset(types) else None
@@ -226,7 +225,7 @@ class JsonConverter(Converter):
                 "set schemas.enable=false for plain JSON"
             ) from None
         except (ValueError, RecursionError) as error:  # also invalid UTF-8
-            raise ConversionFailed(f"it is no JSON: {error}") from None
+            raise ConversionFailed(f"it is not valid JSON: {error}") from None
 
     def _decode_plain(self, content: bytes | msgspec.Raw) -> Any:
         return (_EXACT_DECODER if self.exact_numbers else _DECODER).decode(content)
@@ -241,7 +240,7 @@ class JsonConverter(Converter):
         try:
             return list(map(decoder.decode, contents)), repeat(None)  # type: ignore[arg-type]
         except (ValueError, RecursionError) as error:
-            raise ConversionFailed(f"it is no JSON: {error}") from None
+            raise ConversionFailed(f"it is not valid JSON: {error}") from None
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
         return None if self._with_schemas else self._rows.read(contents, self._needs_exact(contents))
@@ -268,7 +267,7 @@ class _RowReader:
 
     def __init__(self) -> None:
         self._decoders: dict[tuple[str, ...], _RowDecoders] = {}  # by the names of the fields
-        self._passes = 0  # so many batches are not tried, since the fields differed
+        self._passes = 0  # batches left to skip after the fields differed
 
     def read(self, contents: Sequence[bytes | None], exact: bool) -> Rows | None:
         if self._passes:
@@ -280,7 +279,7 @@ class _RowReader:
             decoders = self._decoders.get(fields) or self._learn(fields)
             decode = (decoders.exact if exact else decoders.fast).decode
             return Rows(fields, list(map(msgspec.structs.astuple, map(decode, contents))))  # type: ignore[arg-type]
-        except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is no JSON
+        except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is not JSON
             self._passes = _PASSES
             return None
 
@@ -312,11 +311,11 @@ def make(name: str, settings: Mapping[str, str]) -> Converter:
         if name in (full, full.rpartition(".")[2]):
             return kind(settings)
     short = ", ".join(full.rpartition(".")[2] for full in NAMES)
-    raise BadSettings({"": f"there is no converter {name}; known are {short}"})
+    raise BadSettings({"": f"unknown converter {name}; available: {short}"})
 
 
 def infer(value: Any) -> Schema:
-    """The schema that fits a value. What may be missing in the next record is optional."""
+    """Infer a value's schema. Everything is optional, because the next record may lack it."""
     if isinstance(value, dict):
         return Schema("struct", optional=True, fields={name: infer(each) for name, each in value.items()})
     if isinstance(value, list | tuple):
@@ -364,7 +363,7 @@ def _has_non_finite(values: Iterable[Any]) -> bool:
 
 
 def _to_payload(value: Any, numeric: bool, schema: Schema | None) -> Any:
-    """`value` with what JSON lacks in the forms above."""
+    """`value` with logical types in their JSON forms."""
     if isinstance(value, float):
         return value if math.isfinite(value) else non_finite_text(value)
     if type(value) in _PLAIN:
@@ -393,7 +392,7 @@ def _to_payload(value: Any, numeric: bool, schema: Schema | None) -> Any:
 def _scale(value: Decimal) -> int:
     exponent = value.as_tuple().exponent
     if not isinstance(exponent, int):
-        raise ValueError(f"{value} is no finite number")
+        raise ValueError(f"{value} is not a finite number")
     return -exponent
 
 
@@ -441,11 +440,11 @@ def _schema_from_json(content: Any) -> Schema:
             int((content.get("parameters") or {}).get("scale", 0)),
         )
     except (AttributeError, KeyError, TypeError, ValueError):
-        raise ConversionFailed(f"a schema that is none: {content}") from None
+        raise ConversionFailed(f"invalid schema: {content}") from None
 
 
 def _payload_reader(schema: Schema) -> Callable[[msgspec.Raw], Any]:
-    """What reads the values of a schema."""
+    """A decoder for the payloads of a schema."""
     if not _has_decimals(schema):
         convert = _from_payload(schema)
         return lambda payload: convert(_DECODER.decode(payload))
@@ -460,7 +459,7 @@ def _has_decimals(schema: Schema) -> bool:
 
 
 def _from_payload(schema: Schema, readers: Readers | None = None) -> Callable[[Any], Any]:
-    """What turns the JSON of a payload into the value of a schema."""
+    """A function that converts a decoded JSON payload to the schema's value."""
     readers = readers or _READERS
     convert = readers.get(schema.type)
     if schema.type == "decimal":
@@ -498,7 +497,7 @@ def _optional(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
         try:
             return None if value is None else convert(value)
         except (TypeError, ValueError, ArithmeticError, AttributeError) as error:
-            raise ConversionFailed(f"{value!r} does not fit its schema: {error}") from None
+            raise ConversionFailed(f"{value!r} does not match its schema: {error}") from None
 
     return read
 
@@ -524,7 +523,7 @@ def _float(value: Any) -> Any:
 
 def _time(value: int) -> time:
     if not 0 <= value < _DAY_MS:
-        raise ValueError("a time is less than 24 hours")
+        raise ValueError("a time must be less than 24 hours")
     return (datetime.min + value * _MS).time()
 
 

@@ -1,7 +1,7 @@
-"""Records that a sink cannot have: they stop it, or with errors.tolerance=all are passed over.
+"""Error handling of sinks: a bad record fails the task, or is skipped with errors.tolerance=all.
 
-Then they are counted, and kept as they came in the topic `errors.deadletterqueue.topic.name`, if there is one. Headers
-with Kafka Connect's names say where a record was and what was wrong with it.
+Skipped records are counted, and copied unchanged to `errors.deadletterqueue.topic.name` if it is set. Kafka Connect's
+headers give their origin and the error.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _ANSWER_S = 60.0
 
 
 class Stage(Enum):
-    """What was done with the record, in Kafka Connect's names."""
+    """Where a record failed, in Kafka Connect's names."""
 
     KEY_CONVERTER = "key"
     VALUE_CONVERTER = "value"
@@ -35,7 +35,7 @@ class Stage(Enum):
 
 
 class DeadLetters:
-    """For one task."""
+    """The error handler and dead letter queue of one task."""
 
     def __init__(self, config: ConnectorConfig, settings: SinkSettings, connection: Connection, task: Task) -> None:
         self._config = config
@@ -46,10 +46,10 @@ class DeadLetters:
         self._refused: list[KafkaError] = []
 
     def take(self, message: Message, stage: Stage, error: Exception, why: str) -> None:
-        """Pass a record over, if errors.tolerance lets us. Raises TaskFailed."""
+        """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         if self._settings.tolerance == "none":
-            raise TaskFailed(f"{place}: {why}; errors.tolerance=all passes such records over")
+            raise TaskFailed(f"{place}: {why}; errors.tolerance=all skips such records")
         self._task.skipped += 1
         if self._settings.log_errors:
             shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
@@ -63,7 +63,7 @@ class DeadLetters:
             self._keep(self._settings.dead_letters, message, self._headers(message, stage, error, why))
 
     def flush(self) -> None:
-        """See that what was taken is stored: before the offsets behind it are committed. Raises KafkaException."""
+        """Wait for the dead letters to be stored. Call it before committing offsets. Raises KafkaException."""
         if self._producer is None:
             return
         left = self._producer.flush(_ANSWER_S)
@@ -75,7 +75,7 @@ class DeadLetters:
     def close(self) -> None:
         if self._producer is not None:
             self._producer.purge()
-            with suppress(KafkaException):  # what was fatal to the producer comes again, and was said
+            with suppress(KafkaException):  # a fatal error is raised again here; it was already reported
                 self._producer.flush(1.0)
 
     def _keep(self, topic: str, message: Message, headers: list[tuple[str, Any]]) -> None:
@@ -98,7 +98,7 @@ class DeadLetters:
         settings = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,
-            "message.max.bytes": 1_000_000_000,  # whatever could come in can go out
+            "message.max.bytes": 1_000_000_000,  # any record that was consumed must fit
             "on_delivery": self._delivered,
         }
         return self._connection.producer(settings)

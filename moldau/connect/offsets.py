@@ -1,7 +1,7 @@
-"""The offsets of connectors as their users see and change them: Kafka Connect's, in its words.
+"""Lists, alters and resets connector offsets, with Kafka Connect's formats and error messages.
 
-A source has a position for each partition of what it reads, a sink the offsets of its consumer group and, if it keeps
-them with its data, its own. Only those of a stopped connector are changed.
+A source has an offset per source partition. A sink has its consumer group's offsets, and perhaps its own in the target
+system. Only a stopped connector's offsets can be changed.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ _ANSWER_S = 60.0
 _TOPIC, _PARTITION, _OFFSET = "kafka_topic", "kafka_partition", "kafka_offset"
 _HAS_MEMBERS = frozenset({ErrorCode.NON_EMPTY_GROUP, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC})
 
-Change = tuple[dict[str, Any], dict[str, Any] | None]  # a partition, and where to go on in it; None: from the start
+Change = tuple[dict[str, Any], dict[str, Any] | None]  # a partition and its new offset; None resets it
 
 
 class NotChanged(MoldauError):
-    """The cluster did not take the change."""
+    """The cluster rejected the change."""
 
 
 def shown(config: ConnectorConfig, settings: WorkerSettings, connection: Connection) -> list[dict[str, Any]]:
@@ -49,12 +49,12 @@ def shown(config: ConnectorConfig, settings: WorkerSettings, connection: Connect
 
 
 def changes_of(body: Any) -> list[Change]:
-    """What a request asks for. Raises ConfigError."""
+    """Parse a request body. Raises ConfigError."""
     given = body.get("offsets") if isinstance(body, dict) else None
     if not given:
         raise ConfigError("Partitions / offsets need to be provided for an alter offsets request")
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
-        raise ConfigError('offsets is no list of {"partition": {...}, "offset": {...}}')
+        raise ConfigError('offsets must be a list of {"partition": {...}, "offset": {...}}')
     changes = [(each.get("partition"), each.get("offset")) for each in given]
     for partition, offset in changes:
         if not isinstance(partition, dict):
@@ -67,7 +67,7 @@ def changes_of(body: Any) -> list[Change]:
 def change(
     config: ConnectorConfig, settings: WorkerSettings, connection: Connection, changes: list[Change] | None
 ) -> None:
-    """Change offsets of a connector that does not run, or with None forget them all.
+    """Alter the offsets of a stopped connector, or with None reset them all.
 
     Raises ConfigError, NotChanged, Unreachable, KafkaException.
     """
@@ -84,7 +84,7 @@ def _change_source(
     make_topic(Cluster(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
     producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
     transactional = settings.exactly_once == "enabled"
-    if transactional:  # a task that is still at work somewhere is fenced by it
+    if transactional:  # fences a task that is still running somewhere
         producer_settings["transactional.id"] = transactional_id(settings, config.name)
     own = replace(connection, settings={**connection.settings, **config.client})
     producer = own.producer(producer_settings)
@@ -109,13 +109,13 @@ def _change_source(
         producer.produce(topic, value, key, on_delivery=delivered)
     left = producer.flush(_ANSWER_S)
     if refused or left:
-        raise NotChanged(f"{topic} does not take the positions: {refused[0] if refused else 'no answer in time'}")
+        raise NotChanged(f"cannot write the offsets to {topic}: {refused[0] if refused else 'timed out'}")
     if transactional:
         producer.commit_transaction(_ANSWER_S)
 
 
 def sink_offsets(changes: list[Change]) -> dict[TopicPartition, int | None]:
-    """Changes of a sink: partitions of topics, and offsets there. Raises ConfigError."""
+    """Parse the changes of a sink. Raises ConfigError."""
     return dict(map(_sink_offset, changes))
 
 
@@ -164,7 +164,7 @@ def _change_sink(
     except (KafkaException, KafkaError) as error:
         code = error.args[0].code() if isinstance(error, KafkaException) else error.code
         if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.COORDINATOR_NOT_AVAILABLE) and offsets is None:
-            return  # there was nothing, or it went before
+            return  # the group does not exist, or is already deleted
         if code in _HAS_MEMBERS:
             raise NotChanged(
                 f"group {group} has members: the tasks of {config.name} have not stopped completely yet, or another "

@@ -1,6 +1,6 @@
-"""Which class a `connector.class` means: one of ours by its name or Kafka's, or a user's as MODULE:CLASS.
+"""Resolves `connector.class`: a built-in connector's name or alias, or a user's MODULE:CLASS.
 
-A new connector of ours gets a row in BUILT_IN. Its module is imported when somebody asks for it.
+Add new built-in connectors to BUILT_IN. Their modules are imported on first use.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from moldau.worker.user_code import blamed
 
 
 class Plugin(NamedTuple):
-    """`name` is what we call it, `aliases` what existing configurations say, `target` its MODULE:CLASS."""
+    """`target` is MODULE:CLASS. `aliases` are the names in Kafka Connect configurations."""
 
     name: str
     target: str
@@ -49,7 +49,7 @@ def find(name: str, built_in: tuple[Plugin, ...] = BUILT_IN) -> type[Connector]:
     if ":" in name:
         return load(name)
     known = ", ".join(plugin.name for plugin in built_in)
-    raise _bad(f"there is no connector {name!r}; known are {known or 'none'}, and your own as MODULE:CLASS")
+    raise _bad(f"unknown connector {name!r}; available: {known or 'none'}, or your own as MODULE:CLASS")
 
 
 def load(target: str) -> type[Connector]:
@@ -62,7 +62,7 @@ def load(target: str) -> type[Connector]:
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
             raise _bad(f"{module} needs {error.name or error}, which is not installed") from None
-        raise _bad(f"there is no module {module}; it is looked for here and among installed packages") from None
+        raise _bad(f"module {module} was not found in the current directory or among installed packages") from None
     except MoldauError:
         raise
     except Exception as error:  # noqa: BLE001 - a user's module may raise anything

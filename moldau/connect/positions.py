@@ -1,9 +1,9 @@
-"""The positions of sources in the topic `offset.storage.topic`, in the records of Kafka Connect.
+"""Source offsets (positions) in the topic `offset.storage.topic`, in Kafka Connect's record format.
 
-    key    ["logs",{"filename":"/var/log/syslog"}]     the connector, and the partition of its source
-    value  {"position":4096}                           null: forgotten
+    key    ["logs",{"filename":"/var/log/syslog"}]     the connector and the source partition
+    value  {"position":4096}                           null deletes the offset
 
-The topic is compacted. A key that stands there already is written again byte by byte, whoever wrote it first.
+The topic is compacted, so an existing key is rewritten byte for byte, whoever wrote it first.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from moldau.client.fetching import EARLIEST, LATEST, BulkReader
 from moldau.connect.records import Partition, Position, Positions, Scalar
 from moldau.core.base.errors import ConfigError, ErrorCode
 
-# Each start of a source reads the topic, whose newest segments are not compacted.
+# Small, because every source start reads the topic and the active segments are not compacted.
 _SEGMENT_BYTES = str(16 << 20)
-_LONGEST_WAIT_S = 120.0  # for the end of transactions that other connectors have open
+_LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
 
 
 def make_topic(cluster: Cluster, name: str, partitions: int, replicas: int) -> None:
-    """See that the topic is there and compacted. Raises ConfigError, KafkaException."""
+    """Create the topic, or check that it is compacted. Raises ConfigError, KafkaException."""
     if not _exists(cluster, name):
         try:
             cluster.create_replicated_topic(
@@ -41,7 +41,7 @@ def make_topic(cluster: Cluster, name: str, partitions: int, replicas: int) -> N
     policy = next((each.value for each in cluster.topic_configs(name) if each.name == "cleanup.policy"), "compact")
     if policy != "compact":
         raise ConfigError(
-            f"topic {name} has cleanup.policy={policy}, with which positions would be lost; "
+            f"topic {name} has cleanup.policy={policy}, so source offsets would be lost; "
             f"set it to compact, or name another topic with offset.storage.topic"
         )
 
@@ -54,7 +54,7 @@ def _exists(cluster: Cluster, name: str) -> bool:
 
 
 class StoredPositions:
-    """The positions of one connector: read from the topic, and the records that store new ones."""
+    """One connector's source offsets: loads them, and builds the records that store new ones."""
 
     def __init__(self, connector: str) -> None:
         self._connector = connector
@@ -62,13 +62,13 @@ class StoredPositions:
         self.positions = Positions()
 
     def load(self, connection: Connection, topic: str) -> None:
-        """Everything that is committed by now. Raises Unreachable, KafkaError."""
+        """Load all committed offsets. Raises Unreachable, KafkaError."""
         with BulkReader(connection) as reader, BulkReader(connection, read_committed=False) as ends_reader:
             places = [(topic, partition) for partition in range(reader.partitions(topic))]
-            # Not the last stable offset: our records may stand behind a transaction that another connector has open.
+            # Not the last stable offset: our records may come after another connector's open transaction.
             ends = ends_reader.offsets(places, LATEST)
             reader.seek(reader.offsets(places, EARLIEST))
-            # When the topic gets more partitions, a key may go on in another one. There it has its later times.
+            # After partitions are added, a key may move to another one. The later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
             deadline = time.monotonic() + _LONGEST_WAIT_S
             while reader.keep_behind(ends):
@@ -82,7 +82,7 @@ class StoredPositions:
                             self.take(record.key, record.value)
 
     def take(self, key: bytes | None, value: bytes | None) -> None:
-        """A record of the topic. Those of other connectors, and what is none of Kafka Connect's, are passed over."""
+        """Apply a record of the topic. Other connectors' records and unknown formats are skipped."""
         try:
             connector, partition = msgspec.json.decode(key or b"", type=tuple[str, dict[str, Scalar]])
             position = None if value is None else msgspec.json.decode(value, type=dict[str, Any] | None)
@@ -93,7 +93,7 @@ class StoredPositions:
             self.set(partition, position)
 
     def set(self, partition: Partition, position: Position | None) -> None:
-        """A position is stored; None: the partition is forgotten."""
+        """Note a committed position; None deletes it."""
         self.positions.set(partition, position)
         if position is None:
             self._keys.pop(frozenset(partition.items()), None)
@@ -110,5 +110,5 @@ class StoredPositions:
 def _scalars(pairs: Mapping[str, Scalar]) -> Mapping[str, Scalar]:
     for name, value in pairs.items():
         if not isinstance(name, str) or not isinstance(value, str | int | float | None):
-            raise TypeError(f"{name!r}: {value!r}: positions are made of text, numbers, booleans and None")
+            raise TypeError(f"{name!r}: {value!r}: positions may contain only strings, numbers, booleans and None")
     return pairs

@@ -1,7 +1,7 @@
-"""What goes through a connector: records, their schemas, and the place in the source from which they came.
+"""The data types of the connector API: records, schemas and source offsets (positions).
 
-A value is what JSON has (text, numbers, booleans, None, lists, dicts with text keys), or bytes, Decimal, date, time or
-an aware datetime. A source that has its JSON ready gives `msgspec.Raw(bytes)`, which is not encoded again.
+A value is a JSON type (str, number, bool, None, list, dict with str keys), bytes, Decimal, date, time or an aware
+datetime. A source that already has JSON passes `msgspec.Raw(bytes)`, which is not encoded again.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ import msgspec
 TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 Scalar = str | int | float | bool | None
-Partition = Mapping[str, Scalar]  # which part of the source: {"filename": "/var/log/syslog"}
-Position = Mapping[str, Scalar]  # how far in it: {"position": 4096}
+Partition = Mapping[str, Scalar]  # a source partition: {"filename": "/var/log/syslog"}
+Position = Mapping[str, Scalar]  # a source offset: {"position": 4096}
 
 SchemaType = Literal[
     "int8",
@@ -51,7 +51,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class SourceRecord(msgspec.Struct, frozen=True, gc=False):
-    """A record for a topic. Without a schema, the converter finds the types from the value where it needs them."""
+    """A record for a topic. Without a schema, the converter infers one if needed."""
 
     topic: str
     value: Any
@@ -64,7 +64,7 @@ class SourceRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 class Texts(Sequence[str]):
-    """Texts that are there as UTF-8. A converter that writes UTF-8 takes them as they are."""
+    """Strings held as UTF-8, which a UTF-8 converter writes without re-encoding."""
 
     __slots__ = ("utf8",)
 
@@ -88,7 +88,7 @@ class Texts(Sequence[str]):
 
 
 class SameKeyRecords(Sequence[SourceRecord]):
-    """Records that differ in their values only. A worker takes them without making an object for each."""
+    """Records that differ only in their values. A worker sends them without an object per record."""
 
     __slots__ = ("key", "topic", "values")
 
@@ -113,10 +113,10 @@ class SameKeyRecords(Sequence[SourceRecord]):
 
 
 class SourceBatch(msgspec.Struct, frozen=True):
-    """Records, and the position in their part of the source once they are stored.
+    """Records, and the position after them in their source partition.
 
-    They are stored together or not at all. A batch without records only moves the position. A position None forgets the
-    partition, such as a file that is gone.
+    Both are stored atomically. A batch without records only moves the position. A position of None deletes the
+    partition's offset, for example for a deleted file.
     """
 
     records: Sequence[SourceRecord]
@@ -149,21 +149,21 @@ Offsets = Mapping[TopicPartition, int]  # the next offset to read
 
 
 class Rows(NamedTuple):
-    """Values that are objects with the same fields: what stands in them, in the order of `fields`."""
+    """Objects with the same fields, as tuples in the order of `fields`."""
 
     fields: tuple[str, ...]
     values: Sequence[tuple[Any, ...]]
 
 
 class RowRecords(Sequence[SinkRecord]):
-    """Records of one topic whose values are `rows`. `record` makes one by its index, where somebody asks for it."""
+    """Records of one topic whose values are `rows`. `record` builds one by index, on demand."""
 
     __slots__ = ("after", "record", "rows", "topic")
 
     def __init__(self, topic: str, rows: Rows, after: Offsets, record: Callable[[int], SinkRecord]) -> None:
         self.topic = topic
         self.rows = rows
-        self.after = after  # the offsets behind these records
+        self.after = after  # the offsets after these records
         self.record = record
 
     def __len__(self) -> int:
@@ -189,12 +189,12 @@ class Positions:
             self.set(partition, position)
 
     def get(self, partition: Partition) -> Position | None:
-        """Where to go on in `partition`; None where nothing of it is stored."""
+        """The position to resume from in `partition`, or None."""
         found = self._pairs.get(frozenset(partition.items()))
         return None if found is None else found[1]
 
     def set(self, partition: Partition, position: Position | None) -> None:
-        """Move on, or with None forget the partition."""
+        """Set a position, or delete it with None."""
         key = frozenset(partition.items())
         if position is None:
             self._pairs.pop(key, None)

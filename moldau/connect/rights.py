@@ -1,4 +1,4 @@
-"""The rights that a connector's task needs, checked when it starts."""
+"""The ACLs that a connector's task needs, checked when it starts."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A sink at work: records of its topics go to the target, then the consumer group `connect-NAME` commits their offsets.
+"""The sink task: passes records to the sink, then commits their offsets in the consumer group `connect-NAME`.
 
-A sink that keeps its offsets with its data says where to go on when it gets a partition. For the others, what was not
-committed before a failure comes again.
+A sink that stores offsets with its data supplies them on assignment. For other sinks, uncommitted records are
+redelivered after a failure.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ from moldau.worker.user_code import require_sync
 
 logger = logging.getLogger("moldau.connect")
 
-_POLL_S = 0.25  # so long a stop may wait for a quiet topic
+_POLL_S = 0.25  # the longest that an idle topic delays a stop
 _ANSWER_S = 30.0
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
-_BATCH = 5000  # records given to the sink at once, at most
+_BATCH = 5000  # the maximum number of records per put
 
 
 def group_of(connector: str) -> str:
@@ -48,7 +48,7 @@ def group_of(connector: str) -> str:
     return f"connect-{connector}"
 
 
-# The group's coordinator moves or starts: after a moment it takes the same commit.
+# The group coordinator is moving or loading: retrying the commit will succeed.
 _COORDINATOR_MOVES = frozenset(
     {
         KafkaError.NOT_COORDINATOR,
@@ -61,7 +61,7 @@ _COMMIT_TRIES = 50
 
 
 def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[float], None] = time.sleep) -> None:
-    """Commit, and wait for a coordinator that moves: a new start would write records again. Raises KafkaException."""
+    """Commit, retrying while the coordinator moves: a restart would duplicate records. Raises KafkaException."""
     for tries_left in reversed(range(_COMMIT_TRIES)):
         try:
             for each in consumer.commit(offsets=offsets, asynchronous=False) or ():
@@ -75,7 +75,7 @@ def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[f
 
 
 class _Sent(NamedTuple):
-    """Records that a sink was given, and what waits for its answer."""
+    """Records in flight to the sink, and the function that waits for the result."""
 
     records: Sequence[SinkRecord]
     sources: Sequence[Message]
@@ -83,7 +83,7 @@ class _Sent(NamedTuple):
 
 
 class SinkTask:
-    """One life of a sink: from joining the group to a stop or a failure."""
+    """One run of a sink, from joining the group to a stop or a failure."""
 
     def __init__(
         self,
@@ -103,9 +103,9 @@ class SinkTask:
         self._batch = int(client.pop(MAX_POLL_RECORDS, _BATCH))
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._dead = DeadLetters(config, self._settings, connection, task)
-        self._written: dict[TopicPartition, int] = {}  # taken by the sink
-        self._sent: _Sent | None = None  # what the sink has not answered yet
-        self._beyond: dict[TopicPartition, int] = {}  # how far `_written` is after that answer
+        self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
+        self._sent: _Sent | None = None  # the batch in flight
+        self._beyond: dict[TopicPartition, int] = {}  # the offsets after that batch
         self._committed: dict[TopicPartition, int] = {}
         self._records = 0  # since the last commit
         self._at_end: set[TopicPartition] = set()
@@ -116,12 +116,12 @@ class SinkTask:
         self._cluster = Cluster(replace(connection, settings={**connection.settings, **login}))
         self._topic_ids = TopicIds(self._cluster)
         self._has_joined = False
-        self._failure: BaseException | None = None  # of a callback, where nothing may be raised
+        self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
         self._consumer: Consumer
 
     def run(self) -> None:
-        """Until a stop is asked for. Raises whatever goes wrong."""
+        """Run until a stop is requested."""
         sink = self._config.make()
         assert isinstance(sink, SinkConnector)
         sink.counts = self._task.counts
@@ -139,20 +139,20 @@ class SinkTask:
                     "enable.auto.commit": False,
                     "auto.offset.reset": "earliest",
                     "isolation.level": "read_committed",
-                    # So long the partitions of a killed worker wait.
+                    # How long a killed worker's partitions stay unassigned.
                     "session.timeout.ms": 15_000,
                     "enable.partition.eof": self._task.once,
                     "fetch.wait.max.ms": 100,
                     "queued.max.messages.kbytes": 65_536,
-                    # With enough in its queue the client stops fetching for so long: a second by default, in which
-                    # a quick sink takes it all and has nothing to do.
+                    # With a full queue the client pauses fetching this long. The default of one second would starve a
+                    # fast sink.
                     "fetch.queue.backoff.ms": 10,
                 }
             )
             try:
                 self._work()
             finally:
-                # Whatever was not committed by now must not be when the group takes the partitions back.
+                # Uncommitted offsets must not be committed when closing revokes the partitions.
                 self._written.clear()
                 self._consumer.close()
         finally:
@@ -173,7 +173,7 @@ class SinkTask:
         self._commit()
 
     def _has_topics(self) -> bool:
-        """Without a topic no assignment comes, for which --once would wait. Raises NotFound, Unreachable."""
+        """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
         name, pattern = self._config.name, self._settings.pattern
         if pattern is not None:
             if any(_matches(pattern, topic.name) for topic in self._cluster.topics()):
@@ -224,7 +224,7 @@ class SinkTask:
             raise
 
     def _read(self) -> list[Message]:
-        """The first message as soon as it comes, with what else is there by then."""
+        """Wait for one message, and return it with those that are already fetched."""
         first = self._consumer.poll(_POLL_S if self._sent is None else 0)
         if self._failure is not None:
             raise self._failure
@@ -244,13 +244,13 @@ class SinkTask:
         if error.code() == KafkaError._PARTITION_EOF:
             self._at_end.add(_place(message))
         elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
-            logger.debug("%s: %s", self._config.name, error.str())  # it may still come
+            logger.debug("%s: %s", self._config.name, error.str())  # it may be created later
         else:
             raise denial(error, "read", GROUP, group_of(self._config.name)) or KafkaException(error)
         return False
 
     def _put(self, messages: Sequence[Message]) -> None:
-        # A rebalance in the middle of a read may have taken partitions away: theirs were read for nothing.
+        # A rebalance during the read may have revoked partitions: drop their records.
         last = _last_offsets(messages)
         if not last.keys() <= self._assigned:
             messages = [message for message in messages if _place(message) in self._assigned]
@@ -262,7 +262,7 @@ class SinkTask:
         records: Sequence[SinkRecord]
         try:
             records, sources = self._rows(messages, after) or self._converted(messages), messages
-        except ConversionFailed:  # each is tried for itself
+        except ConversionFailed:  # retry record by record
             self._settle()  # this may be the end of the task, and the records before are good
             records, sources = self._converted_one_by_one(messages)
         self._settle()
@@ -293,7 +293,7 @@ class SinkTask:
             self._settle()
 
     def _send(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        """Give records to the sink. Its answer waits for `_settle`, so that the next ones are read meanwhile."""
+        """Pass records to the sink. `_settle` waits for the result, so that the next ones are fetched meanwhile."""
         self._dead.flush()  # first: the sink may store offsets beyond the skipped records
         try:
             if self._tracer is None:
@@ -307,7 +307,7 @@ class SinkTask:
             self._send_without(bad, records, sources)
 
     def _settle(self) -> None:
-        """Wait until the sink has taken everything that it was given."""
+        """Wait for the batch in flight."""
         beyond, self._beyond = self._beyond, {}
         while self._sent is not None:
             (records, sources, finish), self._sent = self._sent, None
@@ -324,10 +324,10 @@ class SinkTask:
             first = min(bad.reasons)
             self._write_before_failure(records[:first], sources[:first])
         for index, why in sorted(bad.reasons.items()):
-            self._dead.take(sources[index], Stage.TASK_PUT, bad, f"the target refuses it: {why}")
+            self._dead.take(sources[index], Stage.TASK_PUT, bad, f"the target rejects it: {why}")
         rest = [record for index, record in enumerate(records) if index not in bad.reasons]
         if len(rest) == len(records):
-            raise TaskFailed(f"{self._config.name} refuses records without saying which") from bad
+            raise TaskFailed(f"{self._config.name} rejects records without saying which") from bad
         if rest:
             self._send(rest, [each for index, each in enumerate(sources) if index not in bad.reasons])
 
@@ -358,7 +358,7 @@ class SinkTask:
         return RowRecords(topics.pop(), rows, after, record)
 
     def _converted(self, messages: Sequence[Message]) -> list[SinkRecord]:
-        """Many at once, without a step of Python for each. Raises ConversionFailed."""
+        """Convert a batch without a Python loop. Raises ConversionFailed."""
         keys, key_schemas = self._config.key_converter.decode_all(list(map(Message.key, messages)))
         values, value_schemas = self._config.value_converter.decode_all(list(map(Message.value, messages)))
         return list(
@@ -398,7 +398,7 @@ class SinkTask:
         )
 
     def _commit(self) -> None:
-        """Have the sink make durable what it has, and commit that."""
+        """Flush the sink and commit the offsets that it returns."""
         self._settle()
         new = {place: offset for place, offset in self._written.items() if self._committed.get(place) != offset}
         if not new:
@@ -406,7 +406,7 @@ class SinkTask:
         durable = self._sink.flush(dict(self._written))
         beyond = [place for place, offset in durable.items() if offset > self._written.get(place, -1)]
         if beyond:
-            raise TaskFailed(f"{self._config.name} says that records are durable which it never got: {beyond}")
+            raise TaskFailed(f"{self._config.name} flushed offsets beyond the records that it received: {beyond}")
         self._dead.flush()
         offsets = [
             KafkaPartition(*place, offset) for place, offset in durable.items() if self._committed.get(place) != offset
@@ -418,7 +418,7 @@ class SinkTask:
         self._records = 0
 
     def _pause_or_go_on(self) -> None:
-        """Paused, the task stays in its group."""
+        """A paused task stays in its group."""
         partitions = [KafkaPartition(*place) for place in self._assigned]
         if self._task.is_paused:
             self._commit()
@@ -428,7 +428,7 @@ class SinkTask:
             self._consumer.resume(partitions)
             self._task.working()
 
-    # What the group says, in calls of poll and consume.
+    # Rebalance callbacks, which run inside poll and consume.
 
     def _assign(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         try:
@@ -459,7 +459,7 @@ class SinkTask:
         consumer.unassign()
 
     def _lose(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
-        """Others have them already, and go on from what is committed."""
+        """The partitions are already reassigned, and resume at their committed offsets."""
         try:
             self._settle()
             self._leave(partitions)
@@ -485,7 +485,7 @@ def _matches(pattern: str, topic: str) -> bool:
 
 
 def _last_offsets(messages: Sequence[Any]) -> dict[tuple[str, int], int]:
-    """Of each partition."""
+    """The last offset of each partition."""
     places = zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)
     return dict(zip(places, map(Message.offset, messages), strict=True))  # type: ignore[arg-type]
 

@@ -1,9 +1,9 @@
-"""A source at work: its batches and their positions go into the topics in one transaction.
+"""The source task: writes a source's records and offsets to topics in one transaction.
 
-    read the stored positions -> poll, produce, poll, produce ... -> positions, commit -> poll ...
+    load the stored offsets -> poll, produce, poll, produce ... -> write offsets, commit -> poll ...
 
-With exactly.once.source.support=disabled there are no transactions: the positions are written once the cluster has
-acknowledged the records before them.
+With exactly.once.source.support=disabled there are no transactions: offsets are written after the records before them
+are acknowledged.
 """
 
 from __future__ import annotations
@@ -36,22 +36,22 @@ from moldau.worker.tracing import HEADER, Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-_POLL_S = 0.25  # so long a stop may wait for a quiet source
+_POLL_S = 0.25  # the longest that an idle source delays a stop
 _ANSWER_S = 60.0
 _HEADER_BYTES = 256  # of a batch and its record, with a trace header
 _ENVELOPE_BYTES = 128  # what JsonConverter puts around a key and a value
-TRANSACTION_TIMEOUT_MS = 60_000  # how long readers wait for a killed worker that nobody starts again
+TRANSACTION_TIMEOUT_MS = 60_000  # how long a killed worker that is not restarted blocks readers
 _FENCED = frozenset({KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH})
 _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 
 
 def transactional_id(worker: WorkerSettings, connector: str) -> str:
-    """The same each time: who starts takes over from a former life, whose open transaction ends at once."""
+    """Stable across restarts, so that a new task fences the old one and aborts its open transaction."""
     return f"{worker.group}-{connector}-0"
 
 
 class SourceTask:
-    """One life of a source, from the stored positions to a stop, a failure, or once it has worked for `longest_s`."""
+    """One run of a source, from the stored offsets until a stop, a failure, or `longest_s` of work."""
 
     def __init__(
         self,
@@ -74,20 +74,21 @@ class SourceTask:
         self._longest_s = longest_s
         # Data that cannot be compressed grows a little.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
-        self.began_s = math.inf  # to work: a start may take long
+        self.began_s = math.inf  # when work began, after the possibly slow start
         self._transactional = worker.exactly_once == "enabled"
         self._stored = StoredPositions(config.name)
         self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
         self._records = 0  # since the last commit
         self._in_transaction = False
-        # A commit fails by itself if a record was refused, but does not say why. Each record can, which costs too much
-        # for all of them: until the first commit is enough, because a task that failed begins with the same records.
+        # A commit fails if a record was rejected, but does not say why. Delivery reports do, but cost too much for
+        # every record. They are needed only until the first commit, because a failed task restarts with the same
+        # records.
         self._explains = self._transactional
         self._refused: list[KafkaError] = []
         self._producer: Producer
 
     def run(self) -> bool:
-        """Whether the source is at its end, or to stop. Raises whatever goes wrong."""
+        """Returns True at the end of the source or on a stop, False after `longest_s`."""
         source = self._config.make()
         assert isinstance(source, SourceConnector)
         source.counts = self._task.counts
@@ -117,7 +118,7 @@ class SourceTask:
         own_id = transactional_id(self._worker, self._config.name) if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)
         make_topic(Cluster(self._connection), topic, self._worker.offsets_partitions, replicas)
-        # The user's settings for this producer are stronger than those of the connection.
+        # The connector's producer overrides win over the connection's settings.
         settings = {**self._connection.settings, **self._config.client}
         if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
             settings["batch.size"] = str(min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes))
@@ -126,7 +127,7 @@ class SourceTask:
         self._stored.load(self._connection, topic)
 
     def _connect(self, connection: Connection) -> None:
-        """Make the producer. Records that a former life left in a transaction are aborted."""
+        """Create the producer, which aborts a previous run's open transaction."""
         settings: dict[str, Any] = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,
@@ -139,8 +140,8 @@ class SourceTask:
         if self._transactional:
             settings["transactional.id"] = transactional_id(self._worker, self._config.name)
             settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
-            # A commit sends what is left, so that only full batches go before it. librdkafka uses a whole core while a
-            # batch that is due waits for the one before it.
+            # A commit flushes the rest, so only full batches are sent before it. librdkafka spins a whole core while a
+            # due batch waits for the previous one.
             settings["linger.ms"] = 1000
         else:
             settings |= {"delivery.report.only.error": True, "on_delivery": self._delivered}
@@ -161,7 +162,7 @@ class SourceTask:
         producer.purge()
         try:
             producer.flush(1.0)
-        except KafkaException as error:  # what was fatal to the producer comes again: the first one says more
+        except KafkaException as error:  # a fatal error is raised again here; the first one says more
             logger.debug("the producer of %s has failed: %s", self._config.name, error)
 
     def _work(self, source: SourceConnector) -> bool:
@@ -184,7 +185,7 @@ class SourceTask:
                 due = time.monotonic() + interval_s
             if batch is None and self._task.once:
                 break
-            # Not before something was stored, if there is anything: else short lives could follow each other for ever.
+            # Only after a commit: otherwise short runs could follow each other forever without progress.
             if not self._new and time.monotonic() - self.began_s >= self._longest_s:
                 return False
         self._commit(source)
@@ -212,7 +213,7 @@ class SourceTask:
             self._in_transaction = True
 
     def _trace(self, tracer: Tracer, records: Sequence[SourceRecord]) -> None:
-        """Produce the records of a batch with the header that leads from its span to those of their readers."""
+        """Produce a batch with a trace header that links consumers' spans to its span."""
         parents = (value for record in records for name, value in record.headers if name == HEADER)
         span = tracer.start(f"send {self._config.name}", parents, messaging__operation__type="send")
         header = (HEADER, span.traceparent.encode())
@@ -227,7 +228,7 @@ class SourceTask:
         span.end()
 
     def _commit(self, source: SourceConnector) -> None:
-        """Store what was produced, and the positions after it."""
+        """Commit the produced records and their source offsets."""
         if not self._new:
             return
         if not self._transactional:
@@ -243,7 +244,7 @@ class SourceTask:
         source.committed(self._stored.positions)
 
     def _store(self) -> None:
-        """Return once all that was produced is stored and counts."""
+        """Wait until everything produced is committed."""
         if not self._transactional:
             self._flush()
             return
@@ -263,7 +264,7 @@ class SourceTask:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not acknowledged"))
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        # What is purged is so because of another error, which the next call raises.
+        # A purge follows another error, which the next call raises.
         if error is not None and error.code() not in _PURGED and not self._refused:
             self._refused.append(KafkaError(error.code(), f"topic {message.topic()}: {error.str()}"))
 
@@ -272,14 +273,13 @@ class SourceTask:
             raise KafkaException(self._refused[0])
 
     def _produce(self, records: Sequence[SourceRecord]) -> None:
-        """In order."""
         encode_key, encode_value = self._config.key_converter.encode, self._config.value_converter.encode
         if isinstance(records, SameKeyRecords):
             try:
                 key = encode_key(records.key, None)
                 values = self._config.value_converter.encode_all(records.values)
             except ConversionFailed:
-                pass  # each is tried for itself
+                pass  # retry record by record
             else:
                 self._send_all(records.topic, key, values)
                 return
@@ -300,7 +300,7 @@ class SourceTask:
             self._send(record.topic, key, value, **more)
 
     def _send_all(self, topic: str, key: bytes | None, values: Sequence[bytes | None]) -> None:
-        """Many values with one key, given to the producer without a step of Python for each."""
+        """Produce many values with one key, without a Python loop."""
         if self._explains:
             for value in values:
                 self._send(topic, key, value)
@@ -334,7 +334,7 @@ class SourceTask:
                 return
 
     def _not_sent(self, topic: str, error: KafkaError, value: bytes | None) -> None:
-        # Anything else is wrong with the producer and not with the record. A position is never passed over.
+        # Any other error is the producer's, not the record's. A source offset is never skipped.
         if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
             if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
                 self._producer.poll(0)
@@ -349,9 +349,9 @@ class SourceTask:
             self._task.topics.add(topic)
 
     def _skip(self, what: str, value: object) -> None:
-        """Pass a record over, if errors.tolerance lets us. Raises TaskFailed."""
+        """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
         if self._settings.tolerance == "none":
-            raise TaskFailed(f"{what}; errors.tolerance=all passes such records over")
+            raise TaskFailed(f"{what}; errors.tolerance=all skips such records")
         self._task.skipped += 1
         if self._settings.log_errors:
             shown = f": {value!r}" if self._settings.log_records else ""

@@ -1,11 +1,9 @@
-"""A task: one connector at work in a thread, started anew after each failure, paused and stopped on request.
+"""The life cycle of a task: a thread that runs a connector, restarts it after failures, and pauses or stops it.
 
-    UNASSIGNED -> RUNNING <-> PAUSED
-                     |  ^
-                     v  | after a wait, or when somebody asks for a restart
-                   FAILED
-
-Never here: what a source or a sink does.
+UNASSIGNED -> RUNNING <-> PAUSED
+                 |  ^
+                 v  | after a backoff, or on a restart request
+               FAILED
 """
 
 from __future__ import annotations
@@ -42,19 +40,19 @@ class State(StrEnum):
 
 
 class TaskFailed(MoldauError):
-    """Nothing that waiting mends, and which record it was."""
+    """A failure that retrying cannot fix. The message names the record."""
 
 
 class TakenOver(TaskFailed):
-    """Another worker runs the same source. Both starting again at once would take it from each other for ever."""
+    """Another worker fenced this source. If both restarted at once, they would fence each other forever."""
 
 
 class Task:
-    """See the module. What `run` is given is this task: it looks at `stopping` and `is_paused`, and reports here."""
+    """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
 
     def __init__(self, name: str, run: Callable[[Task], None], backoff: Backoff, *, once: bool = False) -> None:
         self.name = name
-        self.once = once  # work through what is there, and end; so do failures that go on
+        self.once = once  # stop at the end of the input, or after repeated failures
         self.stopping = Stopping()
         self.is_paused = False
         self.state = State.UNASSIGNED
@@ -62,7 +60,7 @@ class Task:
         self.failure: BaseException | None = None
         self.restarts = 0
         self.records = 0  # stored in topics, or in the target
-        self.skipped = 0  # passed over because of errors.tolerance
+        self.skipped = 0  # because of errors.tolerance
         self.counts: Counter[str] = Counter()  # the connector's own
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
@@ -85,7 +83,7 @@ class Task:
         self.is_paused = False
 
     def restart(self) -> None:
-        """Go on at once after a failure."""
+        """Restart a failed task without waiting for the backoff."""
         self._woken.set()
 
     def ask_to_stop(self) -> None:
@@ -101,18 +99,18 @@ class Task:
                 logger.warning("%s could not be interrupted: %s", self.name, summary(error))
 
     def join(self, deadline: float) -> bool:
-        """Wait for the end until `deadline`, of the monotonic clock; whether it came."""
+        """Wait until `deadline` on the monotonic clock. Returns whether the task has ended."""
         if self._thread.ident is not None:
             self._thread.join(max(0.0, deadline - time.monotonic()))
         return not self._thread.is_alive()
 
-    # For what runs in it.
+    # Called by `run`.
 
     def working(self, state: State = State.RUNNING) -> None:
         self.state, self.trace = state, ""
 
     def stored(self, records: int) -> None:
-        """Something went well to its end."""
+        """Count committed records, and reset the backoff."""
         self.records += records
         self._backoff.succeeded()
 
@@ -142,11 +140,11 @@ class Task:
                 self.restarts += 1
 
     def _report(self, error: BaseException, wait_s: float) -> None:
-        logger.warning("%s failed: %s; it starts again in %.1f s", self.name, summary(error), wait_s)
+        logger.warning("%s failed: %s; restarting in %.1f s", self.name, summary(error), wait_s)
 
 
 def summary(error: BaseException) -> str:
-    """One line for the log. An error that no module of ours raised on purpose says its type."""
+    """One line for the log. Errors other than Moldau's own include their type."""
     from confluent_kafka import KafkaException
 
     if isinstance(error, KafkaException):
@@ -156,7 +154,7 @@ def summary(error: BaseException) -> str:
 
 
 def trace_of(error: BaseException) -> str:
-    """For the REST API: where a connector's error came from."""
+    """The `trace` of a failed task in the REST API."""
     if isinstance(error, BadSettings | TaskFailed):
         return str(error)
     return "".join(traceback.format_exception(error))

@@ -1,4 +1,4 @@
-"""For authors of connectors: a runner in memory, and the tests that every source and every sink must pass.
+"""For connector authors: in-memory runners, and contract tests that every source and sink must pass.
 
     class TestLines(SourceContract):
         connector = Lines
@@ -35,16 +35,16 @@ from moldau.connect.settings import BadSettings, declared
 
 
 class MemoryTopics:
-    """Runs sources and keeps what they store: `records`, and the `positions` from which the next run goes on."""
+    """Runs sources and keeps their `records`, and the `positions` from which the next run resumes."""
 
     def __init__(self) -> None:
         self.records: list[SourceRecord] = []
         self.positions = Positions()
 
     def run(self, source: SourceConnector, *, batches: int | None = None, wait_s: float = 0.0) -> int:
-        """Run `source` until it has nothing more, or `batches` are stored; how many were.
+        """Run `source` until it is idle or `batches` are stored, and return the number stored.
 
-        Bounded by `batches`, it is killed: the source has read one more batch, which is not stored.
+        Reaching `batches` simulates a crash: the source has read one more batch, which is not stored.
         """
         stored = 0
         try:
@@ -70,7 +70,7 @@ class MemoryGroup:
         self.refused: list[SinkRecord] = []
 
     def run(self, sink: SinkConnector, *, batch: int = 10, batches: int | None = None) -> None:
-        """Run `sink` to the end of the records. Bounded by `batches`, it is killed before it was told to flush."""
+        """Run `sink` to the end of the records. Reaching `batches` simulates a crash before `flush`."""
         partitions = sorted({TopicPartition(each.topic, each.partition) for each in self.records})
         try:
             sink.start()
@@ -103,7 +103,7 @@ class MemoryGroup:
 class _Contract(ABC):
     @abstractmethod
     def settings(self) -> Mapping[str, str]:
-        """Settings with which the connector works. Called often, always for the same source or target."""
+        """Valid settings. Called repeatedly, and must always name the same source or target."""
 
     def _refused(self, connector: type[Connector], settings: Mapping[str, str]) -> Mapping[str, str]:
         try:
@@ -190,7 +190,7 @@ class SinkContract(_Contract):
 
     @abstractmethod
     def stored(self) -> Collection[int]:
-        """The number of each record that the target has, as often as it has it."""
+        """The numbers of the records in the target, including duplicates."""
 
     def record(self, number: int) -> SinkRecord:
         """A record with `number` in it, which is its offset too."""
@@ -243,7 +243,7 @@ class SinkContract(_Contract):
 
 
 def _copy(positions: Positions) -> Positions:
-    """As the cluster stores them: what is no JSON does not come back."""
+    """A JSON round trip, as through the offsets topic."""
     pairs: list[tuple[dict[str, str | int | float | bool | None], Position]]
     pairs = msgspec.json.decode(
         msgspec.json.encode([(dict(part), dict(place)) for part, place in positions]), type=list

@@ -1,6 +1,6 @@
-"""The worker: connectors by name in one process, each with its tasks, and what may be asked of them.
+"""The Connect worker: manages the connectors of one process and their tasks.
 
-Configurations that come by the REST API live as long as the process; positions and offsets are in the cluster.
+Configurations from the REST API last as long as the process. Offsets are stored in the cluster.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from moldau.worker.tracing import tracer_of
 
 logger = logging.getLogger("moldau.connect")
 
-_INTERRUPT_AFTER_S = 3.0  # so long a stopping task may finish its batch undisturbed
+_INTERRUPT_AFTER_S = 3.0  # a stopping task gets this long to finish its batch
 _INTERRUPT_AGAIN_S = 0.5  # it may have been between two calls
 
 
@@ -33,12 +33,12 @@ class UnknownConnector(MoldauError):
 
 
 class AlreadyThere(MoldauError):
-    """There is a connector of that name."""
+    """A connector of that name already exists."""
 
 
 @dataclass
 class Running:
-    """A connector of this worker. `state` is what was asked for: RUNNING, PAUSED or STOPPED."""
+    """A connector of this worker. `state` is its target state: RUNNING, PAUSED or STOPPED."""
 
     config: ConnectorConfig
     state: State = State.RUNNING
@@ -47,7 +47,7 @@ class Running:
 
     @property
     def topics(self) -> set[str]:
-        """That it wrote to, or read from, since that was last forgotten."""
+        """The topics that it has used since the last reset."""
         return self.former_topics.union(*(task.topics for task in self.tasks))
 
     def forget_topics(self) -> None:
@@ -57,7 +57,7 @@ class Running:
 
 
 class Worker:
-    """All calls may come from any thread; those that change something come one after the other."""
+    """Thread-safe: changes are serialized."""
 
     def __init__(self, settings: WorkerSettings, connection: Connection, *, once: bool = False) -> None:
         self.settings = settings
@@ -90,7 +90,7 @@ class Worker:
         return running
 
     def change(self, given: Mapping[str, str]) -> bool:
-        """Give a connector other settings, or make it; whether it is new. Raises BadSettings."""
+        """Update or create a connector. Returns whether it is new. Raises BadSettings."""
         config = check(given, self.settings)
         with self._changing:
             running = self._connectors.get(config.name)
@@ -109,7 +109,7 @@ class Worker:
             del self._connectors[name]
 
     def set_state(self, name: str, state: State) -> None:
-        """RUNNING, PAUSED or STOPPED from now on. A paused connector keeps its tasks. Raises UnknownConnector."""
+        """Set the target state. A paused connector keeps its tasks. Raises UnknownConnector."""
         with self._changing:
             running = self.get(name)
             running.state = state
@@ -122,7 +122,7 @@ class Worker:
                 self._start(running)
 
     def change_offsets(self, name: str, changes: list[Change] | None) -> None:
-        """Let a stopped connector go on elsewhere; None: from the start. Raises UnknownConnector, ConfigError."""
+        """Alter a stopped connector's offsets; None resets them. Raises UnknownConnector, ConfigError."""
         with self._changing:
             running = self.get(name)
             if running.state is not State.STOPPED or running.tasks:
@@ -133,7 +133,7 @@ class Worker:
             offsets.change(check(running.config.given, self.settings), self.settings, self.connection, changes)
 
     def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None:
-        """Begin anew, as Kafka Connect does: the tasks only if they are asked for. Raises UnknownConnector."""
+        """As in Kafka Connect, tasks restart only if `tasks` is set. Raises UnknownConnector."""
         with self._changing:
             running = self.get(name)
             for index, task in enumerate(running.tasks):
@@ -150,14 +150,14 @@ class Worker:
             running.tasks[index].start()
 
     def wait(self, stop_asked: Callable[[float], bool]) -> None:
-        """Until a stop is asked for, or with `once` until every task is at its end."""
+        """Block until a stop is requested, or with `once` until all tasks have ended."""
         while not stop_asked(0.1):
             tasks = [task for running in self.connectors.values() for task in running.tasks]
             if self._once and not any(task.alive for task in tasks):
                 return
 
     def close(self) -> list[str]:
-        """End all tasks; the names of those that did not end in time."""
+        """Stop all tasks. Returns the names of those that did not stop in time."""
         with self._changing:
             self._closed = True
             late = self._stop(self._connectors.values())
@@ -166,7 +166,7 @@ class Worker:
         return late
 
     def failures(self) -> list[tuple[str, BaseException]]:
-        """The tasks that stand still, and what stopped them."""
+        """The failed tasks and their errors."""
         tasks = [task for running in self.connectors.values() for task in running.tasks]
         return [(task.name, task.failure) for task in tasks if task.state is State.FAILED and task.failure is not None]
 
@@ -182,7 +182,7 @@ class Worker:
         backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
 
         def run(task: Task) -> None:
-            # Anew each time: a provider may have another password by now.
+            # Resolve the settings on every start: a provider's secret may have changed.
             config = check(running.config.given, settings)
             if config.is_source:
                 run_source(config, settings, self.connection, task, self._tracer)
@@ -214,5 +214,5 @@ class Worker:
             until = time.monotonic() + _INTERRUPT_AGAIN_S
         late = [task.name for task in blocked]
         for name in late:
-            logger.warning("%s does not end; what it has not committed comes again", name)
+            logger.warning("%s did not stop in time; its uncommitted records will be processed again", name)
         return late

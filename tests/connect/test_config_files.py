@@ -37,18 +37,21 @@ def test_a_worker_and_several_connectors() -> None:
 @pytest.mark.parametrize(
     ("files", "why"),
     [
-        ({"a": "connector.class=X"}, "a: name: it is missing"),
+        ({"a": "connector.class=X"}, "a: name: missing required setting"),
         (
             {"a": "name=n\nconnector.class=X", "b": "name=n\nconnector.class=X"},
-            "b: there is a connector n in a already",
+            "b: connector n is already defined in a",
         ),
         ({"a": "group.id=x", "b": "name=n\nconector.class=X"}, "b has no connector.class"),
-        ({"a.json": "{"}, "a.json is no JSON"),
-        ({"a.json": '// logs\n{"connector.class": "x"}'}, "a.json is no JSON"),
-        ({"a.json": '{"name": "n", "config": {"connector.class": null}}'}, "connector.class: a setting is a text"),
-        ({"a.json": '{"name": "n", "config": {"name": "m", "connector.class": "X"}}'}, "called n, and in its config m"),
+        ({"a.json": "{"}, "a.json is not valid JSON"),
+        ({"a.json": '// logs\n{"connector.class": "x"}'}, "a.json is not valid JSON"),
+        ({"a.json": '{"name": "n", "config": {"connector.class": null}}'}, "connector.class: must be a string"),
+        (
+            {"a.json": '{"name": "n", "config": {"name": "m", "connector.class": "X"}}'},
+            "named n, but its config says m",
+        ),
         ({"a.json": '{"name": "n", "confg": {}, "config": {}}'}, "confg"),
-        ({"a.json": "[1]"}, "a connector is an object"),
+        ({"a.json": "[1]"}, "a connector must be an object"),
         ({"a.toml": "a ="}, "a.toml: "),
         ({"a.toml": "connectors = 1"}, "each one is a table"),
     ],
@@ -59,5 +62,5 @@ def test_files_that_are_wrong_are_named(files: dict[str, str], why: str) -> None
 
 
 def test_a_name_that_is_null_is_missing() -> None:
-    with pytest.raises(ConfigError, match="name: it is missing"):
+    with pytest.raises(ConfigError, match="name: missing required setting"):
         read({"a.json": b'{"name": null, "config": {"connector.class": "JdbcSink"}}'})

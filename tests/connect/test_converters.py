@@ -224,7 +224,7 @@ def test_values_with_schemas_are_no_rows() -> None:
 
 
 def test_one_content_of_many_that_cannot_be_read_is_said() -> None:
-    with pytest.raises(ConversionFailed, match="it is no JSON"):
+    with pytest.raises(ConversionFailed, match="it is not valid JSON"):
         JsonConverter({"schemas.enable": "false"}).decode_all([b"1", b"{"])
 
 
@@ -239,9 +239,9 @@ def test_a_tombstone_stays_one(name: str) -> None:
     ("name", "content", "why"),
     [
         ("JsonConverter", b'{"a":1}', "schemas.enable=true needs"),
-        ("JsonConverter", b"{", "it is no JSON|something else"),
-        ("JsonConverter", b'{"schema":{"type":"odd"},"payload":1}', "a schema that is none"),
-        ("JsonConverter", b'{"schema":{"type":"bytes"},"payload":"?"}', "does not fit its schema"),
+        ("JsonConverter", b"{", "it is not valid JSON|something else"),
+        ("JsonConverter", b'{"schema":{"type":"odd"},"payload":1}', "invalid schema"),
+        ("JsonConverter", b'{"schema":{"type":"bytes"},"payload":"?"}', "does not match its schema"),
         ("StringConverter", b"\xff", "byte 0xFF at 0 is not UTF-8 text"),
     ],
 )
@@ -261,5 +261,5 @@ def test_settings_of_converters_are_checked() -> None:
         make("JsonConverter", {"schemas.enabled": "true"})
     with pytest.raises(BadSettings, match="known are JsonConverter"):
         make("io.confluent.connect.avro.AvroConverter", {})
-    with pytest.raises(BadSettings, match="no encoding"):
+    with pytest.raises(BadSettings, match="unknown encoding"):
         make("StringConverter", {"converter.encoding": "odd"})

@@ -13,7 +13,7 @@ from moldau.core.base.errors import ConfigError
     ("body", "why"),
     [
         ({}, "need to be provided"),
-        ({"offsets": ["x"]}, "no list of"),
+        ({"offsets": ["x"]}, "must be a list of"),
         ({"offsets": [{"offset": None}]}, "cannot be null or missing"),
         ({"offsets": [{"partition": {}, "offset": 3}]}, "neither an object nor null"),
         ({"offsets": [{"partition": {}, "offset": None}]}, "must contain the keys 'kafka_topic' and 'kafka_partition'"),

@@ -22,8 +22,8 @@ def test_found_by_each_of_its_names(name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "why"),
     [
-        ("Nothing", "there is no connector 'Nothing'; known are Lines, and your own as MODULE:CLASS"),
-        ("no.such.module:Lines", "there is no module no.such.module"),
+        ("Nothing", "unknown connector 'Nothing'; available: Lines, or your own as MODULE:CLASS"),
+        ("no.such.module:Lines", "module no.such.module was not found"),
         (":Lines", "':Lines' is not MODULE:CLASS"),
         ("tests.support.connectors:written", "neither a SourceConnector nor a SinkConnector"),
         ("tests.support.connectors:Absent", "neither a SourceConnector nor a SinkConnector"),

@@ -36,7 +36,7 @@ def test_a_record_that_the_sink_refuses_stops_it(rig: Rig) -> None:
         worker.create(rig.source("Tombstones"))
         (task,) = worker.create(rig.sink()).tasks
         until(lambda: task.state is State.FAILED)
-        assert task.trace.startswith("lines-0, offset 1: the target refuses it: it has no value")
+        assert task.trace.startswith("lines-0, offset 1: the target rejects it: it has no value")
         assert written(rig.output) == []
 
 
@@ -83,7 +83,7 @@ def test_a_refused_row_is_named_by_its_offset(rig: Rig) -> None:
     with rig.worker(value_converter_schemas_enable="false") as worker:
         (task,) = worker.create(rig.sink("RowLines")).tasks
         until(lambda: task.state is State.FAILED)
-        assert task.trace.startswith("lines-0, offset 1: the target refuses it: x is a text")
+        assert task.trace.startswith("lines-0, offset 1: the target rejects it: x is a text")
 
 
 def test_a_trace_leads_from_the_source_to_the_sink(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

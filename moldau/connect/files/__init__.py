@@ -1,1 +1,1 @@
-"""Text files that grow and rotate: the source FileStreamSource, and the follower that it shares with the quickstart."""
+"""The FileStreamSource connector, and the file follower that it shares with the quickstart."""

@@ -1,8 +1,8 @@
-"""Blocks of lines into the texts that become records: each line for itself, or lines joined to events. Pure.
+"""Splits blocks into record values: single lines, or multiline events such as a log line with its traceback.
 
-An event is a line that `begins` fits, and all lines behind it until the next such one: a log line with its traceback.
-The last event of a file may go on, so it is held back until the next one begins or `wait_ms` are over. Its position is
-not stored meanwhile: after a restart it is read again.
+An event is a line that matches `begins`, plus the lines up to the next match. A file's last event may continue, so it
+is held back until the next one begins or `wait_ms` has passed. Its position is not stored meanwhile, so a restart reads
+it again.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ LONGEST = 1 << 19
 
 
 def lines_of(block: Block, most: int) -> Iterator[tuple[Block, Sequence[str]]]:
-    """The lines, in pieces of at most so many."""
-    if block.is_utf8:  # as nearly all files are: nothing is decoded
+    """The lines, in pieces of at most `most`."""
+    if block.is_utf8:  # the usual case, which needs no decoding
         for piece, lines in block.pieces(most):
             yield piece, Texts(lines)
         return
@@ -30,7 +30,7 @@ def lines_of(block: Block, most: int) -> Iterator[tuple[Block, Sequence[str]]]:
 
 
 class Events:
-    """The events of all files that are read."""
+    """Assembles the multiline events of all followed files."""
 
     def __init__(self, begins: re.Pattern[str], wait_ms: int) -> None:
         self._begins = begins.search
@@ -39,22 +39,22 @@ class Events:
 
     @property
     def waiting(self) -> bool:
-        """Whether there are events that may go on."""
+        """Whether an event is held back."""
         return bool(self._held)
 
     @property
     def generations(self) -> Collection[str]:
-        """Those of which an event is held back."""
+        """The generations with an event held back."""
         return self._held.keys()
 
     def whole(self, block: Block, now_ms: int) -> list[Block]:
-        """The events that are complete, with what was held back before them."""
-        found, known = [], 0  # bytes of the event that was held back: its lines were looked at
+        """The complete events, including what was held back before them."""
+        found, known = [], 0  # bytes of the held event, whose lines were already matched
         if held := self._held.pop(block.generation, None):
             if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
                 known = last_line_end(held[0].data, block.feed)
                 block = held[0]._replace(data=held[0].data + block.data)
-            else:  # its last line had no end, which was passed over since
+            else:  # its last line had no line end, which was skipped since
                 found.append(held[0])
         new = block._replace(data=block.data[known:], start=block.start + known)
         lines, first = new.texts(), 0 if known else 1
@@ -68,12 +68,12 @@ class Events:
         return [*found, done] if size else found
 
     def overdue(self, now_ms: int) -> list[Block]:
-        """Those that nothing was added to for a while."""
+        """Release the held events that have not grown for `wait_ms`."""
         late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self._wait_ms]
         return [self._held.pop(name)[0] for name in late]
 
     def split(self, block: Block, most: int) -> Iterator[tuple[Block, list[str]]]:
-        """The events, in pieces of at most so many."""
+        """The events, in pieces of at most `most`."""
         lines = block.texts()
         begins = [0, *(number for number, line in enumerate(lines) if number and self._begins(line)), len(lines)]
         for first in range(0, len(begins) - 1, most):

@@ -1,11 +1,10 @@
-"""What the names of files suggest about rotation: app.log.1, app.log-20261124 and app.log.2.gz were app.log.
+"""What file names suggest about rotation: app.log.1, app.log-20261124 and app.log.2.gz were app.log.
 
-Names are only hints. They order a file's rotations and point to those that were never read; `rotations` has the rest.
+Names are only hints. They order a file's rotations and point to those that were never read.
 """
 
 from __future__ import annotations
 
-import math
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -24,13 +23,6 @@ def family_of(path: str) -> str:
     """app.log.1, app.log.2.gz -> app.log: the name a rotated file had."""
     folder, name = os.path.split(path)
     return os.path.join(folder, _ROTATED.sub("", name) or name)
-
-
-def age_of(path: str | None) -> float:
-    """Those without a name we follow were rotated away, the oldest first."""
-    if path is None:
-        return -math.inf
-    return age_order(path) if family_of(path) != path else math.inf
 
 
 def age_order(path: str) -> int:

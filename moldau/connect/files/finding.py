@@ -1,4 +1,4 @@
-"""Which files there are to follow: those that are named, and every regular one in folders and behind patterns."""
+"""Finds the files to follow: named files, and the regular files in directories or matched by patterns."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from moldau.connect.files.patterns import DEEPEST, TOO_DEEP, fits, matches
 
 
 class Finder:
-    """Looks for them anew each time. `left_out` gets the reasons why some are not among them."""
+    """Scans again on each call. `left_out` receives the reasons why files are excluded."""
 
     def __init__(
         self,
@@ -31,8 +31,8 @@ class Finder:
         self._is_first = True
 
     def find(self) -> Iterator[tuple[str, Stat]]:
-        """Their paths, and what they are."""
-        # A file's own name before those of its rotated history: who comes first owns a content that two hold.
+        """The path and stat of each file."""
+        # A file comes before its rotations: if two files hold the same content, the first one owns it.
         for path in self.named:
             yield from self._regular(path)
         walked = [path for folder in self._folders for path in self._walk(folder, 0)]
@@ -40,7 +40,7 @@ class Finder:
             found = matches(self._files, pattern, self.left_out)
             fitting = [path for path in found if not path.startswith(self._without)]
             if self._is_first and not fitting:
-                self.left_out[pattern] = "no file fits it"
+                self.left_out[pattern] = "no file matches it"
             walked += fitting
         walked.sort(key=lambda path: (family_of(path), len(path), path))
         for path in walked:
@@ -57,7 +57,7 @@ class Finder:
         return False
 
     def forget_gone(self) -> None:
-        """Keep no reasons for files that are gone, but for those that somebody named."""
+        """Drop the reasons for deleted files, except for configured paths."""
         given = {*self.named, *self._folders, *self._patterns}
         for path in self.left_out.keys() - given:
             try:
@@ -100,6 +100,6 @@ class Finder:
         if found.kind != "file":
             self.left_out[path] = "not a regular file"
         elif path.endswith(COMPRESSED_NAMES):
-            self.left_out[path] = "compressed"  # but for what it has of a generation that we have read
+            self.left_out[path] = "compressed"  # read only as the rotation of a known generation
         else:
             yield path, found

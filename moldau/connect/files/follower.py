@@ -1,11 +1,12 @@
-r"""Following text files that grow and rotate, so that every line comes out once. Files and time are arguments.
+r"""Follows text files that grow and rotate, and returns every line once. The file system and time are arguments.
 
-Every line is returned with its generation (see `generations`) and the bytes [start, end) that it takes up. A caller
-that stores these (`position_header`) can tell a new follower where to continue (`position_of`).
+Each line comes with its generation (one file's content from its first byte on) and its byte range [start, end). A
+caller that stores these (`position_header`) can tell a new follower where to resume (`position_of`).
 
-Crash story: nothing is kept but those positions. A new follower finds each generation again and trusts a file only if
-the head and the last line are still where they were. A running follower uses the same search (`rotations`), so a file
-needs no open descriptor while it is idle.
+After a crash only those positions remain. A new follower finds each generation again, and trusts a file only if the
+head and the last line are still where they were. A running follower uses the same search, so an idle file needs no open
+descriptor.
+
 
     renamed               same inode: read on; the old name is a new generation, from its first byte
     copied and truncated  the rest is read from the copy, which is found by its content
@@ -29,45 +30,23 @@ from moldau.connect.files.generations import HEAD, Generations
 from moldau.connect.files.gzipped import GZIP, Unzipped
 from moldau.connect.files.listings import Listings
 from moldau.connect.files.log_files import LOOKED_AT, UTF_16, FileId, LogFiles, OsLogFiles, Stat, unreadable
-from moldau.connect.files.positions import (
-    HEADER,
-    Block,
-    Chunk,
-    Position,
-    last_line_end,
-    position_header,
-    position_of,
-    whole_characters,
-)
+from moldau.connect.files.positions import Block, Chunk, Position, last_line_end, whole_characters
 from moldau.connect.files.rotations import Search, Sources, claim_copies
 from moldau.connect.files.trackers import Tracker, Trackers, opened
 
-# Names of the two modules above that are looked for here, too.
-__all__ = [
-    "HEADER",
-    "Chunk",
-    "Follower",
-    "OsLogFiles",
-    "Position",
-    "Stat",
-    "family_of",
-    "position_header",
-    "position_of",
-]
-
 LONGEST = 1 << 19
-_PIECE = 1 << 17  # read at once, unless a line is longer: what fits into a processor's cache is split twice as fast
+_PIECE = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
 _ROUND = 1 << 24  # bytes that one call returns, roughly, however many files have more
 _STILL_MS = 60_000
 MOST_FILES = 500  # that are open at once
 MOST_GENERATIONS = 200  # that are remembered for one key
 
-# While some files have more, all others are looked at again after so many bytes for each of them: a look at a file
-# takes about as long as reading that much, and there may be thousands.
+# While some files have a backlog, rescan after this many bytes per file: checking a file costs about as much as reading
+# that, and there may be thousands.
 _READ_PER_LOOK = 1 << 13
 
-# A key without any file is forgotten after so long: where each container or each day has its own names, there would
-# be more positions for ever. A folder that comes back sooner, such as one on another machine, is not read again.
+# A key without a file is forgotten after this time, or per-container and per-day names would add positions forever. A
+# directory that returns sooner, such as a network mount, is not read again.
 _GONE_MS = 7 * 24 * 3_600_000
 _LOOK_FOR_GONE_MS = 3_600_000
 
@@ -81,9 +60,9 @@ _INCOMPLETE_MS = 1_000
 class Follower:
     """Follow `named` files, those that `patterns` match, and every text file in `folders`.
 
-    `positions`: where others left off, by generation. With `once` it reads what is there at the first poll and no
-    further. Without an `encoding`, lines are bytes, and files in UTF-16 are left out. `closed`: generations whose
-    absence needs no warning. `ran_ms`: when an earlier follower is known to have run; later rotations are read.
+    `positions`: where to resume, by generation. With `once` it reads only what exists at the first poll. Without an
+    `encoding`, lines are bytes, and UTF-16 files are excluded. `closed`: generations whose absence needs no warning.
+    `ran_ms`: when an earlier follower is known to have run; later rotations are read.
     """
 
     def __init__(
@@ -110,7 +89,7 @@ class Follower:
         self._once = once
         self._generations = Generations(self._files, MOST_GENERATIONS)
         self._positions = self._generations.positions
-        self.forgotten = self._generations.forgotten  # (key, generation) of positions that are of no more use
+        self.forgotten = self._generations.forgotten  # (key, generation) of obsolete positions
         self._trackers = Trackers(self._files, most_files)
         self._open = self._trackers.by_id
         self._sources = Sources(files, self._files, self._generations, self._trackers, self._track, self.left_out)
@@ -123,8 +102,8 @@ class Follower:
         self._now_ms = 0
         self._polled_ms: int | None = None
         self._moved = False  # whether a file was not where or what it had been
-        self._behind: list[Tracker] = []  # files that have more, or wait for older ones that have; in reading order
-        self._groups: dict[FileId, str] = {}  # of those: which are one file's rotations
+        self._behind: list[Tracker] = []  # files with a backlog, or waiting for older rotations; in reading order
+        self._groups: dict[FileId, str] = {}  # the rotation group of each of those
         self._read_since_look = 0  # bytes
         for generation, position in sorted(positions.items(), key=lambda item: item[1].seen_ms):
             self._generations.remember(generation, position)
@@ -132,11 +111,11 @@ class Follower:
         self._ran_ms = ran_ms
 
     def poll(self, now_ms: int) -> list[Chunk]:
-        """The lines that are new, a piece of each file at once; nothing once all is handed out."""
+        """The new lines, a chunk per file; empty once everything was returned."""
         return [Chunk(block.key, block.generation, block.lines()) for block in self.read(now_ms)]
 
     def read(self, now_ms: int) -> list[Block]:
-        """What `poll` gives, as it stands in the files."""
+        """Like `poll`, but as raw blocks."""
         self._now_ms = now_ms
         if self._reads_on() and (blocks := self._read_each(self._behind)):
             return blocks
@@ -153,11 +132,11 @@ class Follower:
 
     @property
     def found_little(self) -> bool:
-        """Whether all was read, and the last look at the files took longer than reading what was new in them."""
+        """Whether there is no backlog, and the last scan cost more than reading the new data."""
         return not self._behind and self._read_since_look < _READ_PER_LOOK * len(self._open)
 
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, Position, bool]]:
-        """Each generation that was closed or is back, its position, and whether it is closed. `busy` ones wait."""
+        """Each generation that was closed or reopened, with its position and whether it is closed. `busy` ones wait."""
         names = sorted(name for name in self._generations.closed_changes if name not in busy)
         self._generations.closed_changes.difference_update(names)
         return [(name, self._positions[name], name in self._generations.closed) for name in names]
@@ -165,10 +144,10 @@ class Follower:
     def close(self) -> None:
         self._trackers.close()
 
-    # In which order files are read.
+    # Reading order.
 
     def _reads_on(self) -> bool:
-        """Whether only the files that have more are read for now."""
+        """Whether to read only the backlog, without a new scan."""
         self._behind = [tracker for tracker in self._behind if self._open.get(tracker.id) is tracker]
         look_is_due = not self._once and self._read_since_look >= _READ_PER_LOOK * len(self._open)
         return bool(self._behind) and not self._moved and not look_is_due
@@ -220,7 +199,7 @@ class Follower:
         self._read_since_look += size
         return blocks
 
-    # Which files there are.
+    # File discovery.
 
     def _scan(self) -> None:
         self._matched = dict(self._finder.find())
@@ -354,7 +333,7 @@ class Follower:
                 each.id: each for each in self._sources.older_copies.values() if each in present
             }
 
-    # Which content a file holds.
+    # Matching files to generations.
 
     def _continue_in_inode(self, path: str) -> None:
         if (both := self._opened(path, path)) is None:
@@ -452,7 +431,7 @@ class Follower:
             return self._files.fstat(handle).size >= tracker.stat.size
         return self._generations.matches(tracker.generation, tracker.position, handle)
 
-    # What is new in a file.
+    # Reading.
 
     def _read(self, tracker: Tracker, handle: int) -> Block | None:
         if tracker.generation is None and not self._starts_as_text(tracker, handle):
@@ -509,7 +488,7 @@ class Follower:
         return bool(head)
 
     def _unread(self, tracker: Tracker, handle: int, most: int) -> bytes:
-        """What follows what was handed out, at most so many bytes."""
+        """Up to `most` bytes after what was already returned."""
         if not tracker.line_ended:
             # The last piece may have been a whole line whose end was not written yet.
             both = "\r\n".encode(tracker.encoding)

@@ -1,7 +1,6 @@
-"""Files that were compressed with gzip, read as if they were not. Pure: the files are an argument.
+"""Reads gzip files as if they were uncompressed.
 
-`Unzipped` opens them by their name (app.log.2.gz) and has all others as they are. Reading goes forward; a step back
-begins at the first byte again. `glance` tells a file's first bytes and its length without reading it through.
+Reading is sequential: seeking backwards decompresses from the first byte again.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ _SHORTEST = 18
 
 
 class Glance(NamedTuple):
-    """The content's first bytes, and its length modulo LENGTH_MODULUS, as the file's end tells it."""
+    """The content's first bytes, and its length modulo LENGTH_MODULUS from the gzip trailer."""
 
     head: bytes
     length: int
 
 
 def glance(files: LogFiles, path: str) -> Glance:
-    """Raises OSError, also for what is no gzip or not complete as far as one can see."""
+    """Read the head and trailer only. Raises OSError, also for a file that is visibly not a complete gzip file."""
     handle = files.open(path)
     try:
         size = files.fstat(handle).size
@@ -43,7 +42,7 @@ def glance(files: LogFiles, path: str) -> Glance:
 
 
 class Unzipped:
-    """LogFiles in which what is compressed has the size and the bytes of its content."""
+    """A file system view in which .gz files have the size and bytes of their content."""
 
     def __init__(self, files: LogFiles) -> None:
         self._files = files
@@ -57,7 +56,7 @@ class Unzipped:
         return handle
 
     def fstat(self, handle: int) -> Stat:
-        """Reads a compressed file through, once. Raises OSError if it is not complete."""
+        """Decompresses a gzip file once to find its size. Raises OSError if it is incomplete."""
         found = self._fstat(handle)
         content = self._contents.get(handle)
         return found if content is None else found._replace(size=content.size())
@@ -104,7 +103,7 @@ class _Content:
         self._decoder = zlib.decompressobj(_WINDOW)
 
     def _advance(self, keep_from: int) -> bool:
-        """Decompress a piece more, and forget what lies before `keep_from`. False at the end. Raises OSError."""
+        """Decompress another piece and drop what precedes `keep_from`. False at the end. Raises OSError."""
         if not self._input and not self._more:
             self._input = self._files.pread(self._handle, _READ, self._read)
             self._read += len(self._input)
@@ -112,7 +111,7 @@ class _Content:
             if not self._decoder.eof:
                 raise _broken(self._path)
             return False
-        if self._decoder.eof:  # several files, one behind the other
+        if self._decoder.eof:  # concatenated gzip members
             self._decoder = zlib.decompressobj(_WINDOW)
         piece = _decompress(self._decoder, self._input, self._path, _PIECE)
         self._more = len(piece) == _PIECE and not self._decoder.eof

@@ -1,4 +1,4 @@
-"""The files that a follower looks at: what it asks of a file system, and the operating system's own."""
+"""The file system interface of the follower, its real implementation, and detection of non-text files."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Stat(NamedTuple):
 
 
 class LogFiles(Protocol):
-    """The calls a follower makes; OSError where a file is gone or not ours to read."""
+    """The calls a follower makes. They raise OSError if a file is missing or unreadable."""
 
     def list(self, path: str) -> list[str]: ...
     def stat(self, path: str) -> Stat: ...
@@ -58,7 +58,7 @@ class OsLogFiles:
 
     def stat(self, path: str) -> Stat:
         found = _stat(os.stat(path))
-        # Links to files are followed, links to directories are not: they may lead round in a circle.
+        # Links to files are followed, links to directories are not: they may form a cycle.
         return found._replace(kind="other") if found.kind == "directory" and os.path.islink(path) else found
 
     def open(self, path: str) -> int:

@@ -16,7 +16,7 @@ def size_of(value: object) -> int:
 
 
 def pieces(text: str, most: int) -> Iterator[str]:
-    """The text in pieces of at most so many bytes."""
+    """Split the text into pieces of at most `most` bytes."""
     if len(text) <= 1 or size_of(text) <= most:
         yield text
         return

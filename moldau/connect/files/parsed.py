@@ -1,4 +1,4 @@
-"""What a parser finds in a line, and the JSON that a record gets of it."""
+"""A parser's result for a line, and the record value that is built from it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Parse = Callable[[str], Parsed | None]  # None: the line is of another format
 
 
 def value_of(parsed: Parsed, file: str, read_ms: int) -> dict[str, Any]:
-    """Flat: the common fields, then the parser's. One of these that has a common name gets a "_" behind it."""
+    """The common fields, then the parser's. A parser field with a common field's name gets a "_" suffix."""
     timestamp, severity, message, fields = parsed
     if not COMMON.isdisjoint(fields):
         fields = {f"{name}_" if name in COMMON else name: value for name, value in fields.items()}

@@ -1,6 +1,6 @@
-"""The parsers by their names, and those whose fields have names of their own: JSON lines, logfmt, a user's expression.
+"""Selects a parser by name, and implements those with free-form fields: JSON lines, logfmt and a user's regex.
 
-Such a field is the time, the severity or the message if it is called so in one of the ways below.
+A field with one of the names below supplies the timestamp, the severity or the message.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog", "regex")
 
 
 class Parsers:
-    """All of them, for one time zone."""
+    """All parsers, for one time zone."""
 
     def __init__(self, times: Times) -> None:
         self._times = times
@@ -58,7 +58,7 @@ class Parsers:
         return lambda line: parse(without_colours(line) if "\x1b" in line else line)
 
     def _auto(self, line: str) -> Parsed | None:
-        """Whichever fits, else a line that begins with its time."""
+        """The first format that matches, or else a line that begins with a timestamp."""
         if line.startswith("{"):
             return self._json(line)
         if _IS_LOGFMT.match(line):
@@ -97,7 +97,7 @@ class Parsers:
         return parse
 
     def _named(self, fields: dict[str, Any], line: str) -> Parsed:
-        """A field that is used as one of the common ones is taken out; without a message it is the line."""
+        """Extract the common fields from `fields`. Without a message field, the message is the line."""
         timestamp = severity = None
         for name in _TIMES:
             if name in fields and (timestamp := self._times.read(str(fields[name]))) is not None:
@@ -144,7 +144,7 @@ def _unquoted(text: str) -> str:
 
 
 def _decoded(text: str) -> Any:
-    r"""JSON in which `\xe4` stays as it is: a byte that is no text in the file's encoding, or written so by nginx."""
+    r"""Decode JSON, keeping `\xe4` literally: an undecodable byte in the file, or nginx's escape."""
     try:
         return msgspec.json.decode(text)
     except msgspec.DecodeError:

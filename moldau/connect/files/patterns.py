@@ -35,7 +35,7 @@ _CLASSES = {
 
 
 def is_pattern(path: str) -> bool:
-    """Whether it has a character that stands for others."""
+    """Whether it contains a wildcard or braces."""
     return _SPECIAL.search(path) is not None or _BRACES.search(path) is not None
 
 
@@ -120,7 +120,7 @@ class _Walk:
             elif kind == "directory":
                 self._left_out[path] = TOO_DEEP
             elif kind == "other" and rest and is_folder(self._files, path):
-                yield from self.below(path, rest, depth)  # ** ends at a link, which may lead in a circle
+                yield from self.below(path, rest, depth)  # ** stops at a link, which may form a cycle
 
     def _names(self, folder: str, part: str) -> list[str]:
         try:

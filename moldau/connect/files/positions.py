@@ -1,9 +1,9 @@
-"""Which bytes of a file a line took up: a header of its record, from which a later run finds out where to go on.
+"""Blocks of lines and their byte positions, and the record header from which a later run resumes.
 
     moldau.file.position: GENERATION START END
 
-END lies behind the line's end. A value is the line as text: without its line feed or CR LF, without the byte order mark
-of the file's first line. How much longer [START, END) is than the value says which of them stood there.
+END is after the line terminator. The record's value is the line without its LF or CR LF, and without the byte order
+mark of a file's first line. The length of [START, END) minus the value's tells which of them were there.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import NamedTuple
 HEADER = "moldau.file.position"
 CHECKED = 4096
 
-Line = tuple[bytes, int, int]  # the text, its first byte's position, the position behind its line end
+Line = tuple[bytes, int, int]  # the text, its start, and the position after its terminator
 
 _LINE_ENDS = {1: b"\n", 2: b"\r\n"}  # by their length
 
 
 class Position(NamedTuple):
-    """The last line that came out of a generation. `check` is the CRC of the first bytes of [start, end)."""
+    """The last line read from a generation. `check` is the CRC of the first bytes of [start, end)."""
 
     key: str
     start: int
@@ -55,7 +55,7 @@ class Block(NamedTuple):
         return self.newline.encode(self.encoding)
 
     def lines(self) -> list[Line]:
-        """The lines, each with its place."""
+        """The lines with their positions."""
         *whole, rest = self.data.split(b"\n")
         lines: list[Line] = []
         position = self.start
@@ -71,7 +71,7 @@ class Block(NamedTuple):
         return lines
 
     def texts(self) -> list[str]:
-        """The lines as text. What is none in the encoding is shown: \\xe4."""
+        """The lines as text. Undecodable bytes are escaped: \\xe4."""
         text = self.data.decode(self.encoding, "backslashreplace")
         if self.start == 0:
             text = text.removeprefix("\ufeff")
@@ -91,7 +91,7 @@ class Block(NamedTuple):
             return False
 
     def pieces(self, most: int) -> Iterator[tuple[Block, list[bytes]]]:
-        """The lines as they stand in a file in UTF-8, at most so many at once."""
+        """The undecoded lines of a UTF-8 block, in pieces of at most `most`."""
         lines = self.data.split(b"\n")
         if not lines[-1]:
             lines.pop()
@@ -108,12 +108,12 @@ class Block(NamedTuple):
             start = end
 
     def cut(self, lines: int) -> tuple[Block, Block]:
-        """The first so many lines, and the rest."""
+        """Split after the first `lines` lines."""
         size = _end_of_lines(self.data, self.feed, lines)
         return self._replace(data=self.data[:size]), self._replace(data=self.data[size:], start=self.start + size)
 
     def position(self, seen_ms: int) -> Position:
-        """That of its last line."""
+        """The position of its last line."""
         feed = self.feed
         first = last_line_end(self.data, feed, len(self.data) - len(feed))
         check = zlib.crc32(self.data[first : first + CHECKED])
@@ -121,7 +121,7 @@ class Block(NamedTuple):
 
 
 def last_line_end(data: bytes, feed: bytes, end: int | None = None) -> int:
-    """The position behind the last line feed before `end`; 0 if there is none."""
+    """The position after the last line feed before `end`; 0 if there is none."""
     found = data.rfind(feed, 0, end)
     while found > 0 and found % len(feed):  # UTF-16: halves of two characters
         found = data.rfind(feed, 0, found + len(feed) - 1)
@@ -129,7 +129,7 @@ def last_line_end(data: bytes, feed: bytes, end: int | None = None) -> int:
 
 
 def whole_characters(data: bytes, encoding: str) -> int:
-    """How many bytes there are before a character whose end is missing; all, if there is nothing else."""
+    """The length without a trailing incomplete character; the whole length if nothing else is left."""
     decoder = codecs.getincrementaldecoder(encoding)("replace")
     decoder.decode(data)
     return len(data) - len(decoder.getstate()[0]) or len(data)
@@ -153,7 +153,7 @@ def position_header(generation: str, start: int, end: int) -> bytes:
 
 
 def position_of(key: str, value: bytes, header: bytes, seen_ms: int) -> tuple[str, Position] | None:
-    """(generation, position) of a line as it was written down; None for what is not such a header."""
+    """(generation, position) from a record's key, value and header; None for an invalid header."""
     parts = header.decode(errors="replace").split(" ")
     if len(parts) != 3 or not (parts[1].isdigit() and parts[2].isdigit()):
         return None

@@ -1,4 +1,4 @@
-"""The search for what rotation took away from a followed path.
+"""Finds the rotated files of a followed path.
 
 1. A generation that was read before is found by its inode, or by its content if it was copied or compressed.
 2. The name under which it is found shows the naming scheme. Newer files with such names were never read.
@@ -25,7 +25,7 @@ from moldau.connect.files.trackers import Trackers, opened, same_start
 _SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
 _CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created
-_MOST_STRANGERS = 1000  # files with such names that are compared
+_MOST_STRANGERS = 1000  # files with unrelated names that are compared
 
 
 @dataclass(slots=True)

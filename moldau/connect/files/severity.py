@@ -1,4 +1,4 @@
-"""How bad a line of a log says that it is. Pure, for any common format.
+"""Determines the severity of a log line in any common format.
 
 A severity comes from, in this order: a syslog priority (<11>), a level word before the message ("ERROR", "[error]",
 "error:"), a field named level, the status of an access log. Records get only that (`stated_severity`). The quickstart's
@@ -42,7 +42,7 @@ _LEVELS = {
     }.items()
     for word in words.split()
 }
-# Words that say it without being a level.
+# Words that suggest a severity without being a level.
 _PROSE = {
     b"error": ERROR,
     b"errors": ERROR,
@@ -148,7 +148,7 @@ def _by_prose(tokens: list[bytes]) -> str:
     return PLAIN
 
 
-# What programs call their levels in fields of their own: journald and GELF as in syslog, pino and bunyan in tens.
+# Numeric levels: journald and GELF as in syslog, pino and bunyan in tens.
 _NUMBERS = {str(number): severity for number, severity in enumerate(_BY_PRIORITY)} | {
     "10": DEBUG,
     "20": DEBUG,
@@ -161,16 +161,16 @@ _NAMES = {word.decode(): severity for word, severity in _LEVELS.items()} | {"inf
 
 
 def severity_called(level: object) -> str | None:
-    """The severity that a level means: "WARN", "Error", 30; None for what is no level."""
+    """The severity of a level such as "WARN", "Error" or 30; None if it is not a level."""
     text = str(level)
     return _NAMES.get(text) or _NAMES.get(text.lower()) or _NUMBERS.get(text)
 
 
 def severity_of_priority(priority: int) -> str:
-    """That of a syslog priority, whose lowest three bits are its severity."""
+    """The severity of a syslog priority, from its lowest three bits."""
     return _BY_PRIORITY[priority & 7]
 
 
 def severity_of_status(status: str) -> str:
-    """That of an HTTP status."""
+    """The severity of an HTTP status."""
     return ERROR if status >= "5" else WARNING if status >= "4" else INFO

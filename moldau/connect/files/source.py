@@ -1,8 +1,8 @@
-"""The source FileStreamSource: the lines of files that grow and rotate, as text or parsed.
+"""The FileStreamSource connector: the lines of files that grow and rotate, as text or parsed.
 
     files -> Follower -> blocks of bytes -> lines or events -> parser -> batches of records
 
-Positions are those of generations, which `follower` explains, in a form that begins as Kafka Connect's:
+Source offsets are per generation, in a format that extends Kafka Connect's:
 
     {"filename": "/var/log/app.log", "generation": "803-1f4-1024-5f2e..."}
     {"position": 4096, "line": 4000, "check": 2839465, "seen": 1795000000000}
@@ -40,7 +40,7 @@ logger = logging.getLogger("moldau.connect")
 
 _HEAD = 1024
 _LOOK_S = 0.05
-_LOOK_SHARE = 20  # looking for what is new takes one part in so many of the time
+_LOOK_SHARE = 20  # scanning takes at most one part in this many of the time
 
 
 class FileSource(SourceConnector):
@@ -48,16 +48,18 @@ class FileSource(SourceConnector):
 
     file = Setting("file", list[str], doc="Files, folders and patterns such as /var/log/**/*.log, separated by commas.")
     topic = Setting("topic", str, doc="The topic that gets the lines.")
-    batch_size = Setting("batch.size", int, 2000, least=1, doc="Records in a batch, at most.")
+    batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
     parser = Setting(
         "parser", str, None, allowed=parsers.NAMES, doc="The format of the lines. Without it they are text."
     )
     pattern = Setting("parser.regex", str, None, doc="For parser=regex: (?P<name>...) gives the field `name`.")
-    timezone = Setting("timezone", str, None, doc="Of times without one, such as Europe/Prague. By default local time.")
-    encoding = Setting("encoding", str, "UTF-8", doc="Of files without a byte order mark.")
-    begins = Setting("multiline.start", str, None, doc="What a record's first line has; others belong to the last one.")
+    timezone = Setting(
+        "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
+    )
+    encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
+    begins = Setting("multiline.start", str, None, doc="A regular expression that matches a record's first line.")
     wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
-    most_files = Setting("files.max", int, MOST_FILES, least=1, doc="Files that are open at once, at most.")
+    most_files = Setting("files.max", int, MOST_FILES, least=1, doc="The maximum number of open files.")
     most_bytes = Setting(
         "record.max.bytes", int, oversized.MOST_BYTES, least=8192, doc="A larger value is split into several records."
     )
@@ -70,25 +72,27 @@ class FileSource(SourceConnector):
         return self.topic
 
     def check(self) -> None:
-        """Expressions, time zone and encoding must be some."""
+        """Validate the topic, regular expressions, time zone, encoding and patterns."""
         problems = {}
         if not TOPIC_NAME.fullmatch(self.topic):
-            problems["topic"] = f"{self.topic!r} cannot name a topic: up to 249 letters, digits, '.', '_' and '-'"
+            problems["topic"] = (
+                f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"
+            )
         for setting in (type(self).begins, type(self).pattern):
             try:
                 re.compile(self.settings[setting.name] or "")
             except re.error as error:
-                problems[setting.name] = f"it is no regular expression: {error}"
+                problems[setting.name] = f"invalid regular expression: {error}"
         if (self.parser == "regex") != (self.pattern is not None):
-            problems["parser.regex"] = "it goes together with parser=regex"
+            problems["parser.regex"] = "parser.regex and parser=regex must be set together"
         try:
             _zone(self.timezone)
         except (KeyError, ValueError, OSError):
-            problems["timezone"] = f"there is no time zone {self.timezone!r}; an example is Europe/Prague"
+            problems["timezone"] = f"unknown time zone {self.timezone!r}; an example is Europe/Prague"
         try:
             _encoding(self.encoding)
         except (LookupError, ValueError):
-            problems["encoding"] = f"{self.encoding!r} is no encoding of log files; examples are UTF-8 and windows-1252"
+            problems["encoding"] = f"unsupported encoding {self.encoding!r}; examples are UTF-8 and windows-1252"
         try:
             for path in rejoined(self.file):
                 alternatives(path)
@@ -98,7 +102,7 @@ class FileSource(SourceConnector):
             raise BadSettings(problems)
 
     def start(self, positions: Positions) -> None:
-        """Find the files again, and where their lines were left."""
+        """Resume from the stored positions."""
         known, closed = {}, []
         for partition, at in positions:
             generation, key = partition.get("generation"), partition.get("filename")
@@ -131,14 +135,14 @@ class FileSource(SourceConnector):
         self._batches: deque[SourceBatch] = deque()
         self._left_out: set[str] = set()
         self._oversized: set[str] = set()  # files that were warned about
-        self._look_s = 0.0  # not before that
+        self._look_s = 0.0  # the earliest time for the next scan
         self._events = None if self.begins is None else Events(re.compile(self.begins), self.wait_ms)
         self._parse: Parse | None = None
         if self.parser is not None:
             self._parse = parsers.Parsers(Times(_zone(self.timezone), _now_ms)).get(self.parser, self.pattern)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """Records of one file. Waits longer while one may still get lines."""
+        """A batch from one file. May exceed `wait_s` while a multiline record is incomplete."""
         deadline = time.monotonic() + wait_s
         while not self._batches:
             if self.once or time.monotonic() >= self._look_s:
@@ -159,7 +163,7 @@ class FileSource(SourceConnector):
         assert self._follower is not None
         began = time.thread_time()
         blocks = self._follower.read(now_ms)
-        # A look at thousands of files takes long, and always finds a line or two: those can wait for more.
+        # Scanning thousands of files is slow and always finds a line or two, so let more accumulate.
         pause_s = _LOOK_SHARE * (time.thread_time() - began) if self._follower.found_little else 0.0
         self._look_s = time.monotonic() + (pause_s if pause_s > _LOOK_S else 0.0)
         if self._events is not None:
@@ -268,7 +272,7 @@ def _zone(name: str | None) -> ZoneInfo | None:
 
 
 def _encoding(name: str) -> str:
-    """Raises LookupError, and ValueError for those in which a line feed is not to be found."""
+    """Raises LookupError, and ValueError for an encoding in which line feeds cannot be searched for."""
     found = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(name.lower().replace("_", "-"), name.lower())
     if "+\n".encode(found) not in (b"+\n", b"+\0\n\0", b"\0+\0\n"):
         raise ValueError(name)
@@ -276,5 +280,5 @@ def _encoding(name: str) -> str:
 
 
 def _shown(path: str) -> str:
-    """As text, also where its bytes are no UTF-8."""
+    """The path as valid text, even if its bytes are not UTF-8."""
     return path.encode(errors="surrogateescape").decode(errors="backslashreplace")

@@ -25,13 +25,11 @@ _ESCAPED = re.compile(r'\\(["\\\]])')
 
 
 class Syslog:
-    """Its parser."""
-
     def __init__(self, times: Times) -> None:
         self._time = times.read
 
     def parse(self, line: str) -> Parsed | None:
-        """A line of either kind."""
+        """Parse a line in either RFC's format."""
         found = _RFC_3164.fullmatch(line)
         if found is None:
             return self._rfc_5424(line)
@@ -61,7 +59,7 @@ class Syslog:
 
 
 def _severity(priority: str | None, fields: dict[str, Any]) -> str | None:
-    """With the facility into the fields."""
+    """The priority's severity. Adds its facility to `fields`."""
     if priority is None:
         return None
     fields["facility"] = int(priority) >> 3

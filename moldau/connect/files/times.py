@@ -1,10 +1,10 @@
-"""Times as logs write them, in milliseconds since 1970.
+"""Parses log timestamps into epoch milliseconds.
 
     2026-11-24T14:49:01.123Z      2026-11-24 14:49:01,123      2026/11/24 14:49:01      2026-11-24 14:49:01 +0100
     24/Nov/2026:14:49:01 +0000    Tue Nov 24 14:49:01.123456 2026                       Nov 24 14:49:01
     1795531741   1795531741.123   1795531741123               seconds, milliseconds, micro- and nanoseconds
 
-A time without a zone is one of `zone`. One without a year is in the year that puts it nearest before now.
+A time without a zone is in `zone`. One without a year gets the latest year that does not put it in the future.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _ZONE = (
     rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{_REGION}|{'|'.join(NAMED_ZONES)})(?!\w))?"
 )
 
-# Each with the parts of a day, and the clock: what stands in the minute is looked up, and only the rest is added.
+# Each format captures the day and the clock separately: the start of the minute is cached, and the rest is added.
 ISO = rf"(?P<day>\d{{4}}[-/]\d\d[-/]\d\d)[T _]{{1,2}}{_CLOCK}{_ZONE}"
 ACCESS = rf"(?P<day>\d\d/[A-Z][a-z]{{2}}/\d{{4}}):{_CLOCK}{_ZONE}"
 _YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
@@ -52,7 +52,7 @@ _EPOCH = re.compile(r"(\d{9,10})(?:\.(\d{1,9}))?|(\d{12,13})|(\d{15,16})|(\d{18,
 
 
 class Times:
-    """Reads times. `now_ms` is asked for the year of those that have none."""
+    """Parses timestamps. `now_ms` supplies the year for those without one."""
 
     def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int]) -> None:
         self._zone = zone  # None: local time
@@ -62,7 +62,7 @@ class Times:
         self._year = lru_cache(2)(lambda day: datetime.fromtimestamp(day * _DAY_MS / 1000, UTC).year)
 
     def read(self, text: str) -> int | None:
-        """None for what is no time."""
+        """None if `text` is not a timestamp."""
         found = self._last.fullmatch(text)
         if found is None:
             for form in _FORMATS:
@@ -84,7 +84,7 @@ class Times:
         year: str | None = None,
         half: str | None = None,
     ) -> int | None:
-        """The time of these parts, as the formats above have them; None if there is none: 2026-13-45."""
+        """The time from the formats' named groups; None if it is invalid, such as 2026-13-45."""
         try:
             if half is not None and int(clock[:-3]) <= 12:
                 clock = f"{int(clock[:-3]) % 12 + (12 if half[0] in 'Pp' else 0)}{clock[-3:]}"

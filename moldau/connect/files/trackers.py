@@ -10,7 +10,7 @@ from moldau.connect.files.positions import CHECKED, Position
 
 @dataclass(slots=True, eq=False)
 class Tracker:
-    """How far one file has been read."""
+    """The read state of one file."""
 
     path: str  # where it was last seen
     stat: Stat  # as it was last seen; that of a compressed file has the content's size

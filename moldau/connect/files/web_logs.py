@@ -28,8 +28,6 @@ _APACHE_CLIENT = re.compile(r"\[client ([^\]]+)\] ")
 
 
 class WebLogs:
-    """Their parsers."""
-
     def __init__(self, times: Times) -> None:
         self._time = times.of
 
@@ -42,7 +40,7 @@ class WebLogs:
         return self._apache_error(line) if line.startswith("[") else self.access(line)
 
     def access(self, line: str) -> Parsed | None:
-        """What both write by default. The message is the request."""
+        """The default access log format of both servers. The message is the request line."""
         found = _ACCESS.fullmatch(line.rstrip())
         if found is None:
             return None

@@ -1,16 +1,15 @@
-"""Tables of PostgreSQL and SQLite as the target and the source of topics.
+"""The JdbcSource and JdbcSink connectors for PostgreSQL and SQLite.
 
-address.py reads addresses, database.py says what is asked of a database, postgresql.py and sqlite.py do it. SQLAlchemy
-describes and makes tables; rows go past it, by the quickest way that each database has.
+SQLAlchemy describes and creates tables. Rows bypass it and take each database's fastest path.
 """
 
 from __future__ import annotations
 
 from moldau.connect.settings import BadSettings
+from moldau.core.base.extras import install_command
 
 try:
     import sqlalchemy  # noqa: F401 - all of this package needs it
 except ModuleNotFoundError as missing:
-    raise BadSettings(
-        {"connector.class": "the SQL connectors need SQLAlchemy: pip install 'moldau[connect]'"}
-    ) from missing
+    reason = f"the SQL connectors need SQLAlchemy: {install_command('connect')}"
+    raise BadSettings({"connector.class": reason}) from missing

@@ -1,4 +1,4 @@
-"""Addresses of databases, as `connection.url` has them. Each part of an address is used or refused by its name.
+"""Parses `connection.url`. Every part of a URL is either used or rejected by name.
 
 jdbc:postgresql://db.example:5432/shop?sslmode=verify-full    with the parameters of the JDBC driver
 postgresql://db.example/shop?sslmode=verify-full              with those of libpq and psql
@@ -54,23 +54,23 @@ _JDBC = {
     "sslrootcert": "sslrootcert",
     "user": "user",
 }
-# Parameters that ask for what is done anyway.
+# Parameters that request what is done anyway.
 _GRANTED = {("reWriteBatchedInserts", "true"), ("stringtype", "unspecified")}
 _NO_CHECKS = "org.postgresql.ssl.NonValidatingFactory"
 
 
 def parse_address(url: str, user: str | None = None, password: Secret | None = None) -> Address:
-    """The address with the login that stands beside it. Raises ValueError, whose message repeats no password."""
+    """Parse a URL and the separate login settings. Raises ValueError, whose message contains no password."""
     text = url.removeprefix("jdbc:")
     jdbc = text != url
     scheme, _, rest = text.partition(":")
     if scheme == "sqlite":
         if user is not None or password is not None:
-            raise ValueError("SQLite has no users: leave out connection.user and connection.password")
+            raise ValueError("SQLite has no users: remove connection.user and connection.password")
         return _sqlite(rest, jdbc=jdbc)
     if scheme == "postgresql" or (scheme == "postgres" and not jdbc):
         return _postgresql(rest, {"user": user, "password": None if password is None else password.value}, jdbc=jdbc)
-    raise ValueError("it begins neither with jdbc:postgresql: nor with jdbc:sqlite:; other databases are not served")
+    raise ValueError("it must begin with jdbc:postgresql: or jdbc:sqlite:; other databases are not supported")
 
 
 def _postgresql(rest: str, login: Mapping[str, str | None], *, jdbc: bool) -> PostgreSQLAddress:
@@ -79,7 +79,7 @@ def _postgresql(rest: str, login: Mapping[str, str | None], *, jdbc: bool) -> Po
     asked: dict[str, str] = {}
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name in asked:
-            raise ValueError(f"the parameter {name} is there twice")
+            raise ValueError(f"the parameter {name} is given twice")
         asked[name] = value
     for name, value in (_from_jdbc(asked) if jdbc else asked).items():
         if name not in _LIBPQ.split():
@@ -88,7 +88,7 @@ def _postgresql(rest: str, login: Mapping[str, str | None], *, jdbc: bool) -> Po
     for name, given in login.items():
         if given is not None:
             if name in parameters:
-                raise ValueError(f"the {name} is in the address and in connection.{name}: leave out one")
+                raise ValueError(f"the {name} is in both the URL and connection.{name}: remove one")
             parameters[name] = given
     return PostgreSQLAddress(parameters)
 
@@ -104,9 +104,7 @@ def _place(place: str) -> dict[str, str]:
     for server in filter(None, servers.split(",")):
         found = re.fullmatch(r"(\[[^\]]*\]|[^:]*)(?::([0-9]*))?", server)
         if found is None:
-            raise ValueError(
-                "after // it needs HOST or HOST:PORT; signs such as : and @ in a password are written %3A, %40"
-            )
+            raise ValueError("expected HOST or HOST:PORT after //; in a password, write : and @ as %3A, %40")
         hosts.append(unquote(found[1].strip("[]")))
         ports.append(found[2] or "5432")
     parts = {"user": user, "password": password, "dbname": database}
@@ -115,7 +113,7 @@ def _place(place: str) -> dict[str, str]:
 
 
 def _from_jdbc(asked: Mapping[str, str]) -> dict[str, str]:
-    """What the JDBC driver would do with its parameters, in those of libpq."""
+    """Translate the JDBC driver's parameters to libpq's."""
     parameters: dict[str, str] = {}
     for name, value in asked.items():
         if name in _JDBC:
@@ -127,18 +125,18 @@ def _from_jdbc(asked: Mapping[str, str]) -> dict[str, str]:
             path = value.replace("\\", "\\\\").replace(" ", "\\ ")
             parameters["options"] = f"{asked.get('options', '')} -c search_path={path}".strip()
         elif (name, value) not in _GRANTED and not (name == "sslfactory" and value == _NO_CHECKS and "ssl" in asked):
-            raise ValueError(f"the parameter {name}={value} is not served")
+            raise ValueError(f"the parameter {name}={value} is not supported")
     return parameters
 
 
 def _sqlite(rest: str, *, jdbc: bool) -> SQLiteAddress:
     path, _, query = rest.partition("?")
     if query:
-        raise ValueError(f"the parameter {query.partition('=')[0]} is not served for SQLite")
+        raise ValueError(f"the parameter {query.partition('=')[0]} is not supported for SQLite")
     if not jdbc:
         if not path.startswith("///"):
             raise ValueError("a file's address is sqlite:///relative/path or sqlite:////absolute/path")
         path = unquote(path.removeprefix("///"))
     if path in ("", ":memory:"):
-        raise ValueError("a database in memory ends with its connection: give the path of a file")
+        raise ValueError("an in-memory database is lost when its connection closes: give the path of a file")
     return SQLiteAddress(path)

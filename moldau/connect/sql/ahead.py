@@ -1,7 +1,7 @@
-"""Rows that a query found beyond a batch, where each query goes through the whole table.
+"""A read-ahead buffer for polling by a column without an index.
 
-Where a column has no index, the table is read and sorted for each query, however few rows it asks for. So there the
-next query asks for several times as many, up to what may be kept in memory. Pure logic.
+Each such query scans and sorts the whole table, however few rows it requests. So each next query requests several times
+as many, up to a memory limit.
 """
 
 from __future__ import annotations
@@ -10,17 +10,17 @@ from collections.abc import Sequence
 from typing import Any
 
 _TIMES_MORE = 4
-_BYTES = 32 << 20  # kept, about
-_VALUE_BYTES = 64  # of a value beside its text
+_BYTES = 32 << 20  # approximate buffer limit
+_VALUE_BYTES = 64  # overhead per value
 _SAMPLE = 100
 
 Rows = Sequence[Sequence[Any]]
 
 
 class Ahead:
-    """Rows read ahead. `batch`: how many rows are taken at once.
+    """Buffered rows. `batch`: the batch size.
 
-    `together`: rows that end with so many equal values are taken together.
+    `together`: rows whose last `together` values are equal are never split across batches.
     """
 
     def __init__(self, batch: int, *, together: int = 0) -> None:
@@ -34,11 +34,11 @@ class Ahead:
         return len(self._rows) - self._taken
 
     def put(self, rows: Rows) -> None:
-        """What a query found."""
+        """Buffer a query's result."""
         self._rows, self._taken = rows, 0
 
     def ask_for_more(self) -> None:
-        """Let the next query have a higher limit, if rows as large as these allow it."""
+        """Raise the next query's limit, as far as the size of these rows allows."""
         sample = self._rows[:_SAMPLE]
         texts = (value for row in sample for value in row if isinstance(value, str | bytes))
         size = sum(map(len, texts)) + sum(map(len, sample)) * _VALUE_BYTES
@@ -52,7 +52,7 @@ class Ahead:
             tail = slice(-self._together, None)
             while end > first and rows[end - 1][tail] == rows[end][tail]:
                 end -= 1
-            if end == first:  # more rows have one value than are asked for
+            if end == first:  # more than `most` rows share one value
                 while end < len(rows) and rows[end][tail] == rows[first][tail]:
                     end += 1
         self._taken = end
@@ -61,5 +61,5 @@ class Ahead:
         return rows[first:end]
 
     def clear(self) -> None:
-        """Forget them: they are to be read again."""
+        """Drop the buffered rows, which will be read again."""
         self._rows, self._taken = (), 0

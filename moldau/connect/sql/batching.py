@@ -1,7 +1,4 @@
-"""Groups the changes of a batch into statements, such that the result is that of applying them one by one.
-
-Pure logic. What a table allows is in its `Traits`.
-"""
+"""Groups a batch's changes into statements, with the same result as applying them one by one."""
 
 from __future__ import annotations
 
@@ -11,7 +8,7 @@ from typing import Any, NamedTuple
 
 
 class Change(NamedTuple):
-    """What a record asks for: its fields written, or with None its key deleted."""
+    """A record's effect: write `fields`, or with None delete the row of `key`."""
 
     fields: Mapping[str, Any] | None
     key: Mapping[str, Any]

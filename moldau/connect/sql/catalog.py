@@ -1,4 +1,4 @@
-"""Queries of PostgreSQL's catalog: what a table is like, and who is writing to it."""
+"""Queries of PostgreSQL's catalog: a table's structure, and the transactions that write to it."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ Connection = psycopg.Connection[Any]
 
 
 def shape(connection: Connection, table: str) -> object:
-    """Something that changes with the columns, indexes, triggers and constraints of a table, whose name is quoted."""
+    """A fingerprint of a table's columns, indexes, triggers and constraints. `table` is already quoted."""
     found = connection.execute(_SHAPE, (table,)).fetchone()
     return None if found is None else found[0]
 
@@ -196,6 +196,6 @@ def describe(connection: Connection, table: str) -> tuple[Traits, dict[str, Base
 
 
 def underlying(type_: BaseType) -> TypeEngine[Any] | None:
-    """The type of a domain's values, if it is one that values.py converts for."""
+    """The base type of a domain, if values can be converted for it."""
     found = _BASE_TYPES.get(type_.name)
     return sa.ARRAY(found) if found is not None and type_.is_array else found

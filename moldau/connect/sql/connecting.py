@@ -1,4 +1,4 @@
-"""From an address to a Database. The driver of PostgreSQL is imported when an address asks for it."""
+"""Opens the database for an address. The PostgreSQL driver is imported only when needed."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from moldau.connect.settings import BadSettings
 from moldau.connect.sql.address import Address, SQLiteAddress
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.sqlite import SQLite
+from moldau.core.base.extras import install_command
 
 
 def connect(address: Address, *, writes: bool, once: bool = False) -> Database:
@@ -15,6 +16,6 @@ def connect(address: Address, *, writes: bool, once: bool = False) -> Database:
     try:
         from moldau.connect.sql.postgresql import PostgreSQL
     except ImportError as missing:
-        reason = "PostgreSQL needs psycopg: pip install 'moldau[connect]'"
+        reason = f"PostgreSQL needs psycopg: {install_command('connect')}"
         raise BadSettings({"connection.url": reason}) from missing
     return PostgreSQL(address, writes=writes, once=once)

@@ -1,7 +1,4 @@
-"""What the connectors ask of a database, and what both databases do alike, by SQLAlchemy: finding and making tables.
-
-A Database is one connection. Not here: which rows go where (sink.py), and where to read on (source.py).
-"""
+"""The database interface of the SQL connectors, and what its dialects share: finding and creating tables."""
 
 from __future__ import annotations
 
@@ -33,11 +30,11 @@ class TableName(NamedTuple):
 
 
 class TableChanged(Exception):
-    """Somebody has changed a table's columns since it was looked at. Nothing of the transaction stays."""
+    """A table was altered since it was described. The transaction is rolled back."""
 
 
 class Traits(NamedTuple):
-    """What decides how a batch may be written to a table. The defaults allow nothing."""
+    """The properties that decide how a batch may be written to a table. The defaults allow no optimization."""
 
     is_view: bool = False  # or anything else without INSERT ... ON CONFLICT
     row_by_row: bool = True  # a statement with many rows could behave differently: triggers, references to itself
@@ -59,7 +56,7 @@ class Traits(NamedTuple):
 
 
 class Table:
-    """A table as it stood in the database when it had this `shape`."""
+    """A table's description, valid while the table has this `shape`."""
 
     def __init__(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], shape: object = None) -> None:
         self.name = name
@@ -70,14 +67,14 @@ class Table:
         self._folded = {column.casefold(): column for column in columns}
 
     def identities(self, keys: Sequence[str], rows: Iterable[Sequence[Any]]) -> list[Hashable]:
-        """Converted values of comparable columns, such that those of one row are equal."""
+        """Hashable keys from converted values of comparable columns, equal exactly if they identify the same row."""
         forms = [_identity_of(self.columns[key]) for key in keys]
         if not any(forms):
             return list(map(tuple, rows))
         return [tuple(to(value) if to else value for to, value in zip(forms, row, strict=True)) for row in rows]
 
     def column(self, field: str) -> str | None:
-        """The column for a field: of the same name, or else of the same letters in another case."""
+        """The column for a field: an exact match, or else a case-insensitive one."""
         return field if field in self.kinds else self._folded.get(field.casefold())
 
 
@@ -95,13 +92,13 @@ Column = sa.ColumnElement[Any]
 
 
 class Database(ABC):
-    """Use it as a context manager for a transaction, which an exception rolls back."""
+    """One connection to a database."""
 
-    refusals: ClassVar[tuple[type[Exception], ...]]  # what the driver raises for data that never fits
+    refusals: ClassVar[tuple[type[Exception], ...]]  # the driver's errors for invalid data
     statement_errors: ClassVar[tuple[type[Exception], ...]]  # and for a statement that the user may not run
 
     has_schemas: ClassVar[bool] = True
-    works_alone: ClassVar[bool] = False  # whether it takes rows in while this process does something else
+    works_alone: ClassVar[bool] = False  # whether it ingests rows while this process does other work
 
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine
@@ -114,8 +111,8 @@ class Database(ABC):
         self.finish()
         return self._connection
 
-    def finish(self) -> None:  # noqa: B027 - most databases have answered by then
-        """Wait until the rows of `insert` are in the table. Each other statement and the end of a transaction do so."""
+    def finish(self) -> None:  # noqa: B027 - most databases insert synchronously
+        """Wait for a pending `insert`. Any other statement and the end of a transaction also wait."""
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -144,7 +141,7 @@ class Database(ABC):
 
     @contextmanager
     def snapshot(self) -> Iterator[None]:
-        """A transaction that only reads, and sees the database as it is at its first statement."""
+        """A read-only transaction that sees the database as of its first statement."""
         with self.transaction():
             yield
 
@@ -155,7 +152,7 @@ class Database(ABC):
 
     def find(self, name: TableName) -> Table | None:
         """The table, or None if there is none."""
-        shape = self.shape(name)  # first, so that it tells of a change meanwhile
+        shape = self.shape(name)  # first, so that a concurrent change is detected
         inspector = sa.inspect(self.connection)
         # Such columns are read and written as text. catch_warnings is not safe with the threads of other tasks.
         warnings.filterwarnings("ignore", "Did not recognize type", sa.exc.SAWarning)
@@ -167,10 +164,10 @@ class Database(ABC):
 
     @abstractmethod
     def shape(self, name: TableName) -> object:
-        """Something that is another one once the table's columns or their types were changed."""
+        """A fingerprint that changes when the table's columns or their types change."""
 
     def tables(self) -> list[TableName]:
-        """The tables of the default schema that are not ours."""
+        """The tables of the default schema, except the offsets table."""
         return [
             TableName(None, name) for name in sa.inspect(self.connection).get_table_names() if name != OFFSETS_TABLE
         ]
@@ -192,7 +189,7 @@ class Database(ABC):
         return sa.table(sa.quoted_name(name.table, True), schema=schema)
 
     def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:
-        """Make a table, with `keys` as its primary key."""
+        """Create a table with `keys` as its primary key."""
         self.quote(name)
         for column in columns:
             self.quote(column)
@@ -203,22 +200,22 @@ class Database(ABC):
         sa.Table(name.table, sa.MetaData(), *described, schema=name.schema, quote=True).create(self.connection)
 
     def widen(self, name: TableName, columns: Mapping[str, TypeEngine[Any]]) -> None:
-        """Add columns, which are NULL in the rows that are there."""
+        """Add columns, which are NULL in existing rows."""
         for column, type_ in columns.items():
             definition = f"{self.quote(column)} {self.own_type(type_).compile(dialect=self._engine.dialect)}"
             self.execute(f"ALTER TABLE {self.quote(name)} ADD COLUMN {definition}")
 
     def insert_defaults(self, table: Table, count: int) -> None:
-        """Add rows that say nothing."""
+        """Insert rows that have only default values."""
         for _ in range(count):
             self.execute(f"INSERT INTO {self.quote(table.name)} DEFAULT VALUES")
 
     def execute(self, statement: str) -> None:
-        """Run a statement as it stands, whatever signs are in its names."""
+        """Run a statement verbatim, without parameter substitution."""
         self.driver.cursor().execute(statement)
 
     def quote(self, name: str | TableName) -> str:
-        """A name as SQL has it. Raises ValueError for one that cannot be."""
+        """A quoted identifier. Raises ValueError for an invalid one."""
         if isinstance(name, TableName):
             return ".".join(self.quote(part) for part in name if part is not None)
         return '"' + name.replace('"', '""') + '"'
@@ -233,10 +230,10 @@ class Database(ABC):
 
     @abstractmethod
     def partition(self, name: TableName) -> Partition:
-        """What a table is called in stored positions, as Confluent's JDBC source has it."""
+        """A table's source partition, as in Confluent's JDBC source."""
 
     def former_partitions(self, name: TableName) -> list[Partition]:
-        """What it is called by older versions of that source and its drivers."""
+        """Its source partitions in older versions of that source and its drivers."""
         return [{"table": str(name)}]
 
     @abstractmethod
@@ -253,7 +250,7 @@ class Database(ABC):
         return key["constrained_columns"] == [column]
 
     def is_indexed(self, name: TableName, column: str) -> bool:
-        """Whether rows are found by this column without reading all of them."""
+        """Whether rows can be found by this column without a table scan."""
         del name, column
         return True
 
@@ -290,10 +287,10 @@ class Database(ABC):
 
     @abstractmethod
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        """Whether nothing can get the time of a row any more."""
+        """The condition that no future row can get a row's time."""
 
     def a_time(self, value: Any, column: TypeEngine[Any]) -> Any:
-        """A time of a column as a part of a query. `value` may come from a stored position."""
+        """A time as a query operand. `value` may come from a stored position."""
         del column
         return value
 
@@ -309,7 +306,7 @@ class Database(ABC):
 
     @abstractmethod
     def upsert(self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        """Add rows, and change those whose keys are there. Of rows with the same keys the last one counts."""
+        """Insert or update rows. Of rows with the same key, the last one wins."""
 
     @abstractmethod
     def delete(self, table: Table, keys: Sequence[str], rows: Rows) -> None:

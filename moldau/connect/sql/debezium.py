@@ -34,7 +34,7 @@ _TIMES = {
 
 
 def is_named(schema: Schema) -> bool:
-    """Whether this is such a type."""
+    """Whether it is one of Debezium's named types."""
     return schema.name in _TIMES or schema.name == _DECIMAL or (schema.items is not None and is_named(schema.items))
 
 

@@ -1,6 +1,6 @@
-"""Columns as fields of records: values that records can have, and the schema that Kafka Connect has for them.
+"""Converts column values to record fields with Kafka Connect schemas.
 
-A type that Kafka Connect does not know becomes its text, from which the sink makes the same value again.
+A type that Kafka Connect lacks becomes a string, from which the sink restores the same value.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _ITEMS = (Kind.BOOLEAN, Kind.INTEGER, Kind.FLOAT, Kind.TEXT)
 
 
 def is_read_as_text(column: TypeEngine[Any]) -> bool:
-    """Whether a column's values are to be asked for as text."""
+    """Whether a column must be selected as text."""
     if isinstance(column, sa.ARRAY):
         return kind_of(column.item_type) not in _ITEMS
     if isinstance(column, sa.Time):
@@ -106,7 +106,7 @@ def _decimal_schema(exponent: int | str) -> Schema:
 
 
 def loose_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-    """The same for SQLite, whose columns take values of any type: these count more than what the column says."""
+    """`field` for SQLite, where the values' own types take precedence over the column's."""
     found = set(map(type, values)) - {type(None)}
     kind = kind_of(column)
     if kind in _WRITTEN_AS_TEXT and found == {str}:

@@ -1,9 +1,9 @@
-"""Numbers that a database gave away and that no row has yet.
+"""Gaps in an incrementing column: numbers that were allocated but have no visible row yet.
 
-A column that counts up is not filled in its order: who gets 7 may commit after who got 8, or never. A reader at 8
-therefore keeps 7 as a gap, looks there again, and gives it up once nobody who could fill it is still at work.
+Transactions commit out of order: the one that got 7 may commit after the one that got 8, or never. A reader at 8 keeps
+7 as a gap, queries it again, and drops it once no running transaction could fill it.
 
-Pure logic. The gaps are a part of the reader's stored position, as text: "3,7:9" are 3, 7, 8 and 9.
+Gaps are part of the stored position, as text: "3,7:9" means 3, 7, 8 and 9.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ LOWEST = -(2**63)
 
 
 class Gaps:
-    """Ranges of open numbers, both ends included, in their order."""
+    """Sorted, inclusive ranges of missing numbers."""
 
     def __init__(self, ranges: Iterable[tuple[int, int]] = ()) -> None:
         self.ranges = list(ranges)
@@ -38,7 +38,7 @@ class Gaps:
         return len(self.ranges)
 
     def skip(self, after: int | None, found: Iterable[int], settled: int | None) -> None:
-        """`found` came after `after`, in order: what lies between is open, except up to `settled`."""
+        """Add the gaps between `after` and the sorted numbers `found`, except those up to `settled`."""
         begin = LOWEST if after is None else after + 1
         if settled is not None:
             begin = max(begin, settled + 1)
@@ -48,7 +48,7 @@ class Gaps:
             begin = max(begin, number + 1)
 
     def fill(self, numbers: Collection[int]) -> None:
-        """These came late."""
+        """Remove numbers that arrived late."""
         for number in numbers:
             index = bisect_right(self.ranges, (number, 2**63)) - 1
             first, last = self.ranges[index]
@@ -56,14 +56,14 @@ class Gaps:
             self.ranges[index : index + 1] = [(low, high) for low, high in parts if low <= high]
 
     def give_up(self, settled: int) -> None:
-        """Nothing comes up to `settled` any more."""
+        """Drop the gaps up to `settled`, which can no longer be filled."""
         self.ranges = [(max(first, settled + 1), last) for first, last in self.ranges if last > settled]
 
 
 class Settling(Generic[T]):
-    """Waits until everything up to `number`, which may be a time, is there or never comes.
+    """Waits until every row up to `number`, which may be a time, is either visible or will never be.
 
-    `writers` are the transactions that had taken numbers by then. Those that begin later get higher ones.
+    `writers` are the transactions that had taken numbers by then. Later ones get higher numbers.
     """
 
     def __init__(self, number: T, writers: Set[str], now_s: float) -> None:
@@ -72,7 +72,7 @@ class Settling(Generic[T]):
         self._since_s = now_s
 
     def is_over(self, writers: Set[str], now_s: float, least_s: float) -> bool:
-        """Whether that is so for whoever looks from now on. `least_s` is for writers who take numbers in advance."""
-        # A prepared transaction goes on under another name, which begins with -1.
+        """Whether that holds for queries from now on. `least_s` allows for writers that take numbers in advance."""
+        # A prepared transaction continues under another id, which begins with -1.
         self._writers = (self._writers & writers) | {each for each in writers if each.startswith("-1/")}
         return not self._writers and now_s - self._since_s >= least_s

@@ -1,6 +1,6 @@
-"""Values that PostgreSQL would round or truncate without an error. They are rejected before they are sent.
+"""Rejects converted values that PostgreSQL would silently round or truncate.
 
-Pure logic, for values that values.py has converted. For the text of other types, postgresql.py asks the server.
+Values that are sent as text are checked by the server instead.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class BaseType(NamedTuple):
 
 
 def require_unchanged(type_: BaseType, values: Sequence[Any]) -> None:
-    """Raises ValueError for a value that a column of this type, which is no array, would change."""
+    """Raises ValueError for a value that a column of this non-array type would change."""
     fits = _test(type_)
     if fits is not None:
         for value in values:

@@ -1,6 +1,6 @@
-"""Finding new rows of a table: all of them each time, by a column that counts up, or by the time of their last change.
+"""The pollers of the SQL source, one per mode: bulk, incrementing and timestamp.
 
-A poller holds how far it has read. What it gives carries that as the position, from which a new one goes on.
+Each batch carries the poller's position, from which a new poller can resume.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _SCHEMAS_MAX = 1000
 
 
 class Asked(NamedTuple):
-    """What the settings say about all tables."""
+    """The source's settings that apply to every table."""
 
     mode: str
     counting: str | None
@@ -44,7 +44,7 @@ class Asked(NamedTuple):
 
 
 class TablePoller(ABC):
-    """One table. `stays` says that it must come to its end before another table is read."""
+    """Polls one table. `stays`: it must be read to its end before another table."""
 
     stays = False
     is_waiting = False  # for other transactions, which may soon be over
@@ -66,18 +66,18 @@ class TablePoller(ABC):
         )
 
     def _has_new_columns(self) -> bool:
-        """Whether the table was changed since it was looked at: then `_select` is another one. In a transaction."""
+        """If the table was altered, describe it again and rebuild `_select`. Call it in a transaction."""
         if self._db.shape(self._table.name) == self._table.shape:
             return False
         table = self._db.find(self._table.name)
         if table is None:
-            raise ValueError(f"the table {self._table.name} is gone")
+            raise ValueError(f"the table {self._table.name} no longer exists")
         self._read_columns_of(table)
         return True
 
     @abstractmethod
     def read(self) -> SourceBatch | None:
-        """The next rows, or None if there are none by now."""
+        """The next rows, or None if there are none yet."""
 
     def _column_name(self, name: str) -> str:
         found = self._table.column(name)
@@ -86,7 +86,7 @@ class TablePoller(ABC):
         return found
 
     def _batch(self, rows: Sequence[Sequence[Any]], position: Position | None) -> SourceBatch:
-        """Records of rows, which may have more at their end than the columns."""
+        """Build records from rows, ignoring extra trailing columns."""
         fields = [self._field(name, values) for name, values in zip(self._names, zip(*rows, strict=True), strict=False)]
         columns = [each for each, _ in fields]
         schemas: Iterable[Schema]
@@ -117,7 +117,7 @@ class TablePoller(ABC):
         return schema, values
 
     def _struct(self, columns: Sequence[Schema]) -> Schema:
-        """The same object for the same schema: converters remember it."""
+        """Returns the same object for the same schema, because converters cache by identity."""
         key = (*self._names, *map(repr, columns))
         if key not in self._schemas:
             if len(self._schemas) >= _SCHEMAS_MAX:
@@ -145,7 +145,7 @@ def _iso_text(value: Any) -> Any:
 
 
 class WholeTable(TablePoller):
-    """All rows, as they were at one time. Interrupted, it begins anew."""
+    """Reads all rows from one snapshot. After an interruption it starts over."""
 
     stays = True
     _batches: Iterator[SourceBatch] | None = None
@@ -167,7 +167,7 @@ class WholeTable(TablePoller):
 
 
 class Counting(TablePoller):
-    """Rows by a column that counts up. See gaps.py for those that come late.
+    """Reads rows by an incrementing column, and tracks gaps for rows that commit late.
 
     Rows with the same number come in one batch. If the column is not unique, the position also has the `count` of the
     rows with the last number, which shows when more of them arrive.
@@ -179,7 +179,9 @@ class Counting(TablePoller):
         super().__init__(database, table, topic, asked)
         name = self._name = self._column_name(column)
         if table.kinds[name] not in (Kind.INTEGER, Kind.DECIMAL):
-            raise ValueError(f"the column {name} of {table.name} does not count up: it has no whole numbers")
+            raise ValueError(
+                f"the column {name} of {table.name} cannot be the incrementing column: it is not an integer"
+            )
         self._column = database.column(name)
         last = None if stored is None else stored.get("incrementing")
         self._last = None if last is None else int(last)
@@ -234,7 +236,7 @@ class Counting(TablePoller):
         if self._db.has_late_rows and self._settling is None:
             top = self._top()
             if not self._gaps and (top is None or (self._last is not None and top <= self._last)):
-                return None  # most often, where there are many tables: the rest takes several questions more
+                return None  # the usual case with many tables: skip the remaining queries
             self._begin_to_settle(top)
         over = self._db.has_late_rows and self._is_settled()
         limit = self._asked.rows
@@ -262,10 +264,10 @@ class Counting(TablePoller):
         return self._found(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
     def _found(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
-        """Move on behind these rows."""
+        """Advance the position past these rows."""
         numbers = [int(row[-1]) for row in new]
         if self._table.kinds[self._name] is Kind.DECIMAL and numbers != [row[-1] for row in new]:
-            raise ValueError(f"the column {self._name} of {self._table.name} does not count up: it has fractions")
+            raise ValueError(f"the column {self._name} of {self._table.name} cannot be incrementing: it has fractions")
         if self._db.has_late_rows:
             self._gaps.skip(self._last, numbers, self._settled)
         if numbers:
@@ -287,7 +289,7 @@ class Counting(TablePoller):
         return position
 
     def _top(self) -> int | None:
-        """The highest number that is there."""
+        """The column's maximum."""
         highest = sa.select(sa.func.max(self._column)).select_from(self._db.clause(self._table.name))
         with self._db.transaction():
             found = self._db.connection.scalar(highest)
@@ -300,7 +302,7 @@ class Counting(TablePoller):
             self._settling = Settling(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
-        """Whether the next snapshot has everything up to a number that was there some time ago."""
+        """Whether the next snapshot has every row up to an earlier maximum."""
         if self._settling is None:
             return False
         writers = self._db.writers(self._table.name, self._name)
@@ -312,7 +314,7 @@ def _digest(row: Sequence[Any]) -> int:
 
 
 class Changed(TablePoller):
-    """Rows by the time of their last change, and where that is the same, by a column that counts up if there is one.
+    """Reads rows by their modification time, with an optional incrementing column to break ties.
 
     now() is the start of a transaction, which may first write to the table much later. Waiting for all transactions
     would let other tables hold this one back. So only their start times are skipped, kept in the position, and read
@@ -395,7 +397,7 @@ class Changed(TablePoller):
         return start.replace(tzinfo=start.tzinfo or UTC) <= last.replace(tzinfo=last.tzinfo or UTC)
 
     def _found(self, rows: Sequence[Any]) -> SourceBatch:
-        """Move on behind these rows."""
+        """Advance the position past these rows."""
         if self._number is not None:
             self._last_number = int(rows[-1][-1])
         self._last = rows[-1][-1 if self._number is None else -2]
@@ -420,7 +422,7 @@ class Changed(TablePoller):
         return [sa.tuple_(*places) > sa.tuple_(last, sa.literal(self._last_number)), *known]
 
     def _look_at_the_clock(self) -> None:
-        """Read up to a time once all who wrote at that time are done: their rows have an earlier one."""
+        """Advance the time limit once the transactions that were writing at that time have ended."""
         if self._asked.once and self._until is not None:
             return
         if self._settling is None:
@@ -455,7 +457,7 @@ def _jdbc_time(stored: Position) -> datetime:
 
 
 def poller(database: Database, table: Table, topic: str, asked: Asked, stored: Position | None) -> TablePoller:
-    """The one for the mode. Raises ValueError where the table does not fit it."""
+    """The poller for the mode. Raises ValueError if the table does not suit it."""
     if asked.mode == "bulk":
         return WholeTable(database, table, topic, asked)
     if asked.mode == "timestamp":

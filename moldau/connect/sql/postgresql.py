@@ -1,8 +1,7 @@
-"""PostgreSQL by psycopg.
+"""The PostgreSQL dialect, on psycopg.
 
-Many rows go in by COPY: straight into the table, or into a temporary one from which a statement upserts or deletes.
-Few rows, and those of a table where that could give another result (see `Traits`), get a statement each, and many of
-these are sent together.
+Large batches use COPY: directly into the table, or into a temporary table from which one statement upserts or deletes.
+Small batches, and tables where that could change the result (see `Traits`), get one statement per row, sent together.
 
 Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
 """
@@ -85,14 +84,14 @@ class PostgreSQL(Database):
         self._writes = writes
         self._once = once
         self._warned_of_hidden_sessions = False
-        self._copying: ExitStack | None = None  # a COPY whose rows are sent, and whose response nobody waited for yet
+        self._copying: ExitStack | None = None  # a COPY whose rows are sent but whose response is pending
         self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
-        self._written: dict[TableName, Table] = {}  # by those two
+        self._written: dict[TableName, Table] = {}  # the tables of the pending COPY or statements
         self._indexed: dict[tuple[TableName, str], bool] = {}
         try:
             super().__init__(sa.create_engine("postgresql+psycopg://", creator=connect, poolclass=sa.NullPool))
         except sa.exc.DBAPIError as error:
-            raise ConnectionError(f"PostgreSQL does not answer: {' '.join(str(error.orig).split())}") from None
+            raise ConnectionError(f"cannot connect to PostgreSQL: {' '.join(str(error.orig).split())}") from None
         with self.transaction():
             self._schema = self.connection.scalar(sa.select(sa.func.current_schema()))
 
@@ -161,19 +160,19 @@ class PostgreSQL(Database):
         return catalog.shape(self.driver, self.quote(name))
 
     def _check_shape(self, table: Table) -> None:
-        """See that a table is still as it was found. Raises TableChanged.
+        """Raise TableChanged if the table was altered since it was described.
 
-        To be called while this transaction has a lock on it. Binary rows do not say their types: the bytes of a whole
-        number go into a column that takes floats by now, as another number.
+        Call it while this transaction holds a lock on the table. Binary COPY rows carry no types: an integer's bytes
+        would go into a column that is now a float as a different number.
         """
         if self.shape(table.name) != table.shape:
             raise TableChanged(f"the table {table.name} was altered meanwhile")
 
     def quote(self, name: str | TableName) -> str:
-        # PostgreSQL would cut it, and two long names could become one.
+        # PostgreSQL would truncate it, and two long names could collide.
         if isinstance(name, str) and not 0 < len(name.encode()) <= _LONGEST_NAME:
             raise ValueError(
-                f"PostgreSQL's names have 1 to {_LONGEST_NAME} bytes, and {name!r} has {len(name.encode())}"
+                f"PostgreSQL names must have 1 to {_LONGEST_NAME} bytes, and {name!r} has {len(name.encode())}"
             )
         return super().quote(name)
 
@@ -218,7 +217,7 @@ class PostgreSQL(Database):
         return catalog.is_unique(self.driver, self.quote(table.name), column)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
-        # Asked of the planner, which knows the tables behind a view too. It would not take an index of a small table.
+        # Ask the planner, which also sees through views. Without the setting it would not use a small table's index.
         if (name, column) not in self._indexed:
             table, quoted = self.quote(name), self.quote(column)
             with self.transaction():
@@ -233,7 +232,7 @@ class PostgreSQL(Database):
     ) -> Selected:
         # Arrays, so that the statement is the same for any number of ranges.
         if not indexed:
-            # All rows are read, once: as many ranges have begun up to a number as are over, unless it is in one.
+            # One scan: a number is in a range exactly if more ranges have begun before it than have ended.
             number = sa.cast(column, sa.BigInteger)
             begun, over = (
                 sa.func.width_bucket(number, sa.cast(list(each), sa.ARRAY(sa.BigInteger)))
@@ -270,7 +269,7 @@ class PostgreSQL(Database):
     def time_column(self, table: Table, names: Sequence[str]) -> Column:
         for name in names:
             if table.kinds[name] not in (Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP):
-                raise ValueError(f"the column {name} of {table.name} is no timestamp")
+                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
         return super().time_column(table, names)
 
     def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
@@ -394,7 +393,7 @@ class PostgreSQL(Database):
     ) -> None:
         name, unique = self.quote(table.name), ", ".join(self._names(keys))
         select, statements = f"SELECT * FROM {_STAGING} AS staged", []
-        if last_only:  # the rows lie as they came
+        if last_only:  # ctid is in insertion order
             select = f"SELECT DISTINCT ON ({unique}) * FROM {_STAGING} ORDER BY {unique}, ctid DESC"
         if update_first:
             same, others = self._same(keys), self._names([column for column in columns if column not in keys])
@@ -469,7 +468,7 @@ class PostgreSQL(Database):
 
 
 def _can_be_replaced(table: Table, columns: Sequence[str], rows: Rows) -> bool:
-    """Whether the table would take each row that the temporary table takes, so that only a key's last one matters."""
+    """Whether the table accepts every row that the temporary table does, so only a key's last row matters."""
     not_null = (index for index, column in enumerate(columns) if column in table.traits.not_null)
     return not table.traits.has_checks and not any(None in map(itemgetter(index), rows) for index in not_null)
 

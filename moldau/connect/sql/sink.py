@@ -1,4 +1,4 @@
-"""The SQL sink: records become rows. Their offsets change in the same transaction (stored_offsets.py).
+"""The JdbcSink connector: writes records as rows, and their offsets in the same transaction.
 
 A batch gives the same tables as its records applied one by one, and the same records are rejected.
 """
@@ -44,7 +44,7 @@ class SqlSink(SinkConnector):
     password = Setting("connection.password", Secret, None, doc="The user's password.")
     table_format = Setting("table.name.format", str, _TOPIC, doc="The table, or SCHEMA.TABLE; ${topic} is the topic.")
     insert_mode = Setting(
-        "insert.mode", str, "insert", allowed=("insert", "upsert"), doc="Whether rows with the same key are changed."
+        "insert.mode", str, "insert", allowed=("insert", "upsert"), doc="upsert updates the row with the same key."
     )
     pk_mode = Setting(
         "pk.mode",
@@ -58,13 +58,13 @@ class SqlSink(SinkConnector):
     )
     whitelist = Setting("fields.whitelist", list[str], [], doc="The fields of the value to write; by default, all.")
     deletes = Setting("delete.enabled", bool, False, doc="Whether a record without value deletes the row of its key.")
-    auto_create = Setting("auto.create", bool, False, doc="Whether to make a table that is missing.")
+    auto_create = Setting("auto.create", bool, False, doc="Whether to create a missing table.")
     auto_evolve = Setting("auto.evolve", bool, False, doc="Whether to add columns for fields without one.")
     exact_numbers = True
     stores_offsets = True
     _database: Database | None = None
     _has_altered = False  # whether a table was created or widened since `_tables` was last cleared
-    _unfinished: ExitStack | None = None  # the transaction whose rows are sent, and which is not committed yet
+    _unfinished: ExitStack | None = None  # the transaction whose rows are sent but not yet committed
 
     def check(self) -> None:
         problems: dict[str, str] = {}
@@ -79,7 +79,7 @@ class SqlSink(SinkConnector):
         if self.pk_mode == "kafka" and len(self.pk_fields) not in (0, 3):
             problems["pk.fields"] = "for pk.mode=kafka, three names: of the topic, the partition and the offset"
         if "${" in self.table_format.replace(_TOPIC, ""):
-            problems["table.name.format"] = "only ${topic} can be in it"
+            problems["table.name.format"] = "the only supported placeholder is ${topic}"
         if problems:
             raise BadSettings(problems)
 
@@ -95,7 +95,7 @@ class SqlSink(SinkConnector):
 
     def stop(self) -> None:
         if self._unfinished is not None:
-            error = InterruptedError("the sink stops")
+            error = InterruptedError("the sink is stopping")
             self._unfinished.__exit__(type(error), error, None)
         if self._database is not None:
             self._database.close()
@@ -129,7 +129,7 @@ class SqlSink(SinkConnector):
                 with self._explained(records):
                     try:
                         unfinished.close()
-                    except sa.exc.DBAPIError as error:  # SQLAlchemy commits, so the driver's error comes inside its own
+                    except sa.exc.DBAPIError as error:  # SQLAlchemy commits, and wraps the driver's error
                         raise error.orig or error from None
                 self._offsets.known.update(after)
 
@@ -139,11 +139,11 @@ class SqlSink(SinkConnector):
 
     @contextmanager
     def _explained(self, records: Sequence[SinkRecord]) -> Iterator[None]:
-        """A transaction with these records, whose refusal becomes BadRecords."""
+        """Turn the database's rejection of these records into BadRecords."""
         try:
             yield
         except self._db.refusals as error:
-            self._tables.clear()  # what was made is rolled back
+            self._tables.clear()  # any DDL was rolled back
             reasons = self._refused(records)
             if not reasons:
                 raise
@@ -158,13 +158,13 @@ class SqlSink(SinkConnector):
         return self._database
 
     def _refused(self, records: Sequence[SinkRecord]) -> dict[int, str]:
-        """Why single records do not go in, each tried after those before it. Nothing of it stays."""
-        # Most do: halves that go in as a whole need not be looked at further.
+        """Why individual records are rejected, each tried after those before it. All is rolled back."""
+        # Most records are good, so bisect first.
         everything = range(len(records))
         return self._tried(records, [everything]) or self._tried(records, _single(everything))
 
     def _tried(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
-        """Write some parts of the records, and those that are refused by halves."""
+        """Write ranges of the records, bisecting those that are rejected."""
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
         has_altered = self._has_altered = False
@@ -213,7 +213,9 @@ class SqlSink(SinkConnector):
     def _write_table(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         changes = list(map(self._change, records))
         if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) > 1:
-            raise BadSettings({"pk.fields": f"the keys of records for {name} have different fields: name some"})
+            raise BadSettings(
+                {"pk.fields": f"the keys of records for {name} have different fields: list the fields to use"}
+            )
         keys = tuple(changes[0].key)
         written = [change.key if change.fields is None else change.fields for change in changes]
         table = self._fitted(name, written, keys, records)
@@ -302,9 +304,9 @@ class SqlSink(SinkConnector):
             types = dict(_types(missing, rows, records))
             if table is None:
                 if not self.auto_create:
-                    raise UnusableTable(f"there is no table {name}: create it, or set auto.create=true")
+                    raise UnusableTable(f"the table {name} does not exist: create it, or set auto.create=true")
                 if not types:
-                    raise ValueError(f"it has only nulls, which do not say what columns the table {name} needs")
+                    raise ValueError(f"it has only nulls, so the column types of table {name} cannot be inferred")
                 self._has_altered = True
                 self._db.create(name, types, keys)
             elif types:
@@ -347,9 +349,9 @@ class SqlSink(SinkConnector):
             column = table.column(field)
             if column is None:
                 as_it_is = False
-                continue  # null in all records so far: nothing says which type it has
+                continue  # null in all records so far, so its type is unknown
             if column in columns:
-                raise ValueError(f"two of its fields belong into the column {column}")
+                raise ValueError(f"two of its fields map to the column {column}")
             try:
                 columns[column] = self._db.fitted(table, column, values)
             except ValueError as error:
@@ -367,7 +369,7 @@ def _for_columns(table: Table, named: Mapping[str, Schema], fields: Mapping[str,
 
 
 def _after(records: Sequence[SinkRecord]) -> Offsets:
-    """The offsets behind these records."""
+    """The offsets after these records."""
     if isinstance(records, RowRecords):
         return records.after
     last = dict(zip(map(_PLACE, records), map(_OFFSET, records), strict=True))

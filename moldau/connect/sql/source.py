@@ -1,4 +1,4 @@
-"""The SQL source: it asks tables again and again for rows that are new. How it finds them is in polling.py."""
+"""The JdbcSource connector: polls tables for new rows."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from moldau.connect.sql.polling import Asked, TablePoller, poller
 logger = logging.getLogger("moldau.connect")
 
 _MICROSECONDS = "micros_iso_datetime_string"
-_WAITING_MS = 50  # until the next look for other transactions
+_WAITING_MS = 50  # between checks of open transactions
 _LEAST_MS = 10
 
 
@@ -31,30 +31,28 @@ class SqlSource(SourceConnector):
         "mode",
         str,
         allowed=("bulk", "incrementing", "timestamp", "timestamp+incrementing"),
-        doc="Whether all rows are read each time, or new ones by a number, by the time of their change, or by both.",
+        doc="Whether to read all rows each time, or new rows by an incrementing column, a timestamp, or both.",
     )
     counting = Setting(
-        "incrementing.column.name", str, None, doc="The column that counts up; by default, the primary key."
+        "incrementing.column.name", str, None, doc="The incrementing column; by default, the primary key."
     )
     timestamps = Setting(
         "timestamp.column.name",
         list[str],
         [],
-        doc="The column with the time of the last change; of several, the first.",
+        doc="The modification time column; of several, the first that is not NULL.",
     )
     tables = Setting("table.whitelist", list[str], [], doc="The tables, as TABLE or SCHEMA.TABLE; by default, all.")
-    prefix = Setting("topic.prefix", str, doc="What stands before a table's name in the name of its topic.")
+    prefix = Setting("topic.prefix", str, doc="Prepended to a table's name to form its topic's name.")
     interval_ms = Setting(
         "poll.interval.ms", int, 5000, least=0, doc="How long to wait after everything was read, in milliseconds."
     )
-    rows = Setting("batch.max.rows", int, 1000, least=1, doc="Rows that are read at once, at most.")
+    rows = Setting("batch.max.rows", int, 1000, least=1, doc="The maximum number of rows in a batch.")
     delay_ms = Setting(
         "timestamp.delay.interval.ms", int, 0, least=0, doc="How old a row must be to be read by its time, in ms."
     )
-    gap_ms = Setting(
-        "incrementing.gap.ms", int, 0, least=0, doc="How long a skipped number is waited for at least, in ms."
-    )
-    gaps = Setting("incrementing.gaps.max", int, 2000, least=1, doc="Skipped numbers that are waited for, at most.")
+    gap_ms = Setting("incrementing.gap.ms", int, 0, least=0, doc="The minimum wait for a skipped number, in ms.")
+    gaps = Setting("incrementing.gaps.max", int, 2000, least=1, doc="The maximum number of gaps to wait for.")
     key = Setting("key.columns", list[str], [], doc="The columns for the record's key; by default, it has none.")
     granularity = Setting(
         "timestamp.granularity",
@@ -74,11 +72,11 @@ class SqlSource(SourceConnector):
         if "timestamp" in self.mode and not self.timestamps:
             problems["timestamp.column.name"] = f"mode={self.mode} needs it"
         if "timestamp" not in self.mode and self.timestamps:
-            problems["timestamp.column.name"] = f"mode={self.mode} does not look at it"
+            problems["timestamp.column.name"] = f"mode={self.mode} does not use it"
         if "incrementing" not in self.mode and self.counting:
-            problems["incrementing.column.name"] = f"mode={self.mode} does not look at it"
+            problems["incrementing.column.name"] = f"mode={self.mode} does not use it"
         if self.prefix and not TOPIC_NAME.fullmatch(self.prefix):
-            problems["topic.prefix"] = "topics have letters, digits and . _ - in their names"
+            problems["topic.prefix"] = "topic names may contain only letters, digits, '.', '_' and '-'"
         if problems:
             raise BadSettings(problems)
 
@@ -86,7 +84,7 @@ class SqlSource(SourceConnector):
         self._database = connect(parse_address(self.url, self.user, self.password), writes=False, once=self.once)
         self._positions = positions
         self._pollers: dict[TableName, TablePoller] = {}
-        self._names: dict[str, TableName] = {}  # of the tables that somebody named
+        self._names: dict[str, TableName] = {}  # the tables of table.whitelist
         self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
         self._warned: set[tuple[TableName, str]] = set()
         self._batches = self._rounds()
@@ -120,13 +118,13 @@ class SqlSource(SourceConnector):
                 return None
 
     def _rounds(self) -> Iterator[SourceBatch | None]:
-        """A batch of each table in turn. None after a round in which there was nothing."""
-        quiet: dict[TablePoller, float] = {}  # those that had nothing, and until when they are not asked for more
+        """A batch from each table in turn, and None after an empty round."""
+        quiet: dict[TablePoller, float] = {}  # idle tables, and when to poll them again
         while True:
             found = False
             for name, each in self._current().items():
                 if time.monotonic() < quiet.get(each, 0.0) and not self.once:
-                    continue  # else each batch of one table would cost a question to all others
+                    continue  # otherwise each batch of one table would cost a query of all others
                 while (batch := each.read()) is not None:
                     found = True
                     self._report_truncated(name, each)
@@ -152,7 +150,7 @@ class SqlSource(SourceConnector):
         poller.truncated.clear()
 
     def _current(self) -> dict[TableName, TablePoller]:
-        """The tables that there are now, and that can be read. Raises ValueError if none can."""
+        """The readable tables. Raises ValueError if none is."""
         assert self._database is not None
         with self._database.transaction():
             for text in self.tables:
@@ -167,7 +165,7 @@ class SqlSource(SourceConnector):
         return {name: self._pollers[name] for name in names if name in self._pollers}
 
     def _named(self, text: str) -> TableName:
-        """A name with a dot is a schema's table, unless a table is called so."""
+        """A name with a dot is SCHEMA.TABLE, unless a table has exactly that name."""
         assert self._database is not None
         plain = TableName(None, text)
         schema, dot, table = text.partition(".")
@@ -182,7 +180,7 @@ class SqlSource(SourceConnector):
             return
         table = self._database.find(name)
         if table is None:
-            raise ValueError(f"there is no table {name} in the database; table.whitelist names it")
+            raise ValueError(f"the table {name} in table.whitelist does not exist")
         try:
             self._pollers[name] = self._poller(table)
         except ValueError as error:
@@ -195,7 +193,7 @@ class SqlSource(SourceConnector):
         assert self._database is not None
         topic = self.prefix + table.name.table
         if not TOPIC_NAME.fullmatch(topic):
-            raise ValueError(f"no topic can be called {topic!r}: read the table by a view with another name")
+            raise ValueError(f"{topic!r} is not a valid topic name: read the table through a view with another name")
         asked = Asked(
             self.mode, self.counting, self.timestamps, self.key, self.rows, self.delay_ms, self.gap_ms, self.gaps
         )._replace(once=self.once, microseconds=self.granularity == _MICROSECONDS)

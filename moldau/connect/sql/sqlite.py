@@ -31,8 +31,8 @@ class SQLite(Database):
 
     def __init__(self, address: SQLiteAddress, *, writes: bool) -> None:
         def connect() -> sqlite3.Connection:
-            # Autocommit for the driver: SQLAlchemy begins transactions, so that changes of tables are in them too.
-            # Only a sink makes the file: for a source it is a wrong path.
+            # Driver autocommit: SQLAlchemy begins the transactions, so that they include DDL. Only a sink creates the
+            # file: for a source, a missing file means a wrong path.
             path = Path(address.path).absolute().as_uri() + ("" if writes else "?mode=rw")
             return sqlite3.connect(path, timeout=_BUSY_MS / 1000, isolation_level=None, uri=True)
 
@@ -42,7 +42,7 @@ class SQLite(Database):
         try:
             super().__init__(engine)
         except sa.exc.OperationalError as error:
-            raise ConnectionError(f"the SQLite database {address.path} does not open: {error.orig}") from None
+            raise ConnectionError(f"cannot open the SQLite database {address.path}: {error.orig}") from None
 
     has_schemas = False
     has_late_rows = False  # there is one writer at a time
@@ -98,7 +98,7 @@ class SQLite(Database):
 
     def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         del column
-        # Texts are compared as they stand, so it takes the column's own spelling of the last time that was read.
+        # Text is compared literally, so use the column's own spelling of the last time that was read.
         text = _utc(at)
         is_read = sa.and_(sa.func.typeof(time) == "text", sa.func.julianday(time) <= sa.func.julianday(text))
         found = self.connection.scalar(sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read))
@@ -154,7 +154,7 @@ class SQLite(Database):
     def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
         values = super().fitted(table, column, values)
         if table.kinds[column] in (Kind.FLOAT, Kind.ANY) and any(map(ne, values, values)):
-            raise ValueError("SQLite would store NaN as NULL: make its column one of TEXT")
+            raise ValueError("SQLite would store NaN as NULL: use a TEXT column")
         return values
 
 
@@ -177,7 +177,7 @@ def _number(value: Decimal | int) -> str | int | float:
     if number.copy_abs() < 2**63 and number == int(number):
         return int(number)
     if Context(prec=_EXACT_DIGITS).create_decimal_from_float(float(number)) != number:
-        raise ValueError(f"SQLite keeps {_EXACT_DIGITS} digits of {value}: make its column one of TEXT")
+        raise ValueError(f"SQLite keeps {_EXACT_DIGITS} digits of {value}: use a TEXT column")
     return float(number)
 
 

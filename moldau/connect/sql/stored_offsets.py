@@ -1,9 +1,9 @@
-"""The offsets of SQL sinks, in the same database as their rows and changed in the same transaction.
+"""The offsets of SQL sinks, stored in the target database and updated in the same transaction as the rows.
 
     moldau_connect_offsets   connector | topic | partition | next_offset | topic_id
 
-Whoever writes must find the offset that it left there. So a worker that lost a partition without knowing cannot write
-what its successor writes too. `topic_id` is NULL until a sink has opened the partition; earlier releases had no such
+An update requires the offset that this task last wrote, so a worker that lost a partition without noticing cannot
+duplicate its successor's rows. `topic_id` is NULL until a sink has opened the partition; earlier releases had no such
 column.
 """
 
@@ -29,7 +29,7 @@ _TABLE = sa.Table(
     sa.Column("next_offset", sa.BigInteger, nullable=False),
     sa.Column("topic_id", sa.String(36)),
 )
-_MOVE = (  # made once: SQLAlchemy takes longer to make it than to run it
+_MOVE = (  # built once: SQLAlchemy takes longer to build it than to run it
     _TABLE.update()
     .where(
         _TABLE.c.connector == sa.bindparam("name"),
@@ -43,7 +43,7 @@ _MOVE_IN_TOPIC = _MOVE.where(_TABLE.c.topic_id == sa.bindparam("of_id"))
 
 
 class StoredOffsets:
-    """Those of one connector. `known` has what this task has read or committed."""
+    """One connector's offsets. `known` has those that this task has read or committed."""
 
     def __init__(self, database: Database, connector: str) -> None:
         self.known: dict[TopicPartition, int] = {}
@@ -109,7 +109,7 @@ class StoredOffsets:
         return offsets
 
     def move(self, after: Offsets) -> None:
-        """In a transaction: put the new offsets where the known ones are; fail where another worker moved them."""
+        """Compare and set the offsets, in a transaction. Fails if another worker has moved them."""
         for place, offset in after.items():
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
             if known is None:

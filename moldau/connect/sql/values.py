@@ -1,7 +1,7 @@
-"""Values of records, as columns take them.
+"""Converts record values to column types, and infers the types of new columns.
 
-A value that has the column's type goes through as it is. JSON has fewer types than a database: numbers and texts are
-turned into what the column wants where that loses nothing, and refused where it would.
+A value of the column's type is unchanged. JSON has fewer types than a database, so numbers and strings are converted if
+that loses nothing, and rejected otherwise.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _JSON = msgspec.json.Encoder(decimal_format="number")
 
 
 class Kind(Enum):
-    """The types of columns between which conversion makes a difference."""
+    """The column types that need different conversions."""
 
     BOOLEAN = "a boolean"
     INTEGER = "a whole number"
@@ -119,7 +119,7 @@ def _integer(value: Any) -> int:
         number = Decimal(str(value))  # the digits as they were written: 1e18 need not be that float exactly
         if number.is_finite() and number.adjusted() < _INTEGER_DIGITS and number == int(number):
             return int(number)
-    # A text such as 007 is no number to its owner.
+    # A string such as 007 is not a number: its zeros matter.
     if isinstance(value, str) and _WHOLE.fullmatch(value):
         return int(value)
     raise _refused(Kind.INTEGER, value)
@@ -299,7 +299,7 @@ _CONVERSIONS: dict[Kind, Callable[[Any], Any]] = {
 
 
 def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any] | None:
-    """The type of a new column for these values; None where all of them are None and nothing says more."""
+    """The type of a new column; None if there is no schema and all values are None."""
     if schema is not None:
         return _BY_SCHEMA[schema.type]
     present = [each for each in values if each is not None]

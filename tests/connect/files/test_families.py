@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.files.families import age_of, family_of
+from moldau.connect.files.families import family_of, oldest_first
 
 
 @pytest.mark.parametrize(
@@ -29,8 +29,7 @@ def test_the_family_of_a_name(path: str, family: str) -> None:
 
 
 def test_older_names_come_first() -> None:
-    by_number = ["/a.log", "/a.log.1", "/a.log.10", "/a.log.2.gz"]
-    assert sorted(by_number, key=age_of) == ["/a.log.10", "/a.log.2.gz", "/a.log.1", "/a.log"]
-    by_date = ["/a.log", "/a.log-20261124", "/a.log-20261123"]
-    assert sorted(by_date, key=age_of) == ["/a.log-20261123", "/a.log-20261124", "/a.log"]
-    assert age_of(None) < age_of("/a.log.999")
+    by_number = dict.fromkeys(["/a.log.1", "/a.log.10", "/a.log.2.gz"], 0)
+    assert oldest_first(by_number, trust_times=False) == ["/a.log.10", "/a.log.2.gz", "/a.log.1"]
+    by_date = {"/a.log-20261124": 1, "/a.log-20261123": 2}
+    assert oldest_first(by_date, trust_times=True) == ["/a.log-20261123", "/a.log-20261124"]

@@ -53,4 +53,4 @@ def test_what_is_not_read_is_said(folder: Path) -> None:
 
 
 def test_a_pattern_that_finds_nothing_is_said(folder: Path) -> None:
-    assert found(folder, [], patterns=["*.log", "*.txt"])[1]["*.txt"] == "no file fits it"
+    assert found(folder, [], patterns=["*.log", "*.txt"])[1]["*.txt"] == "no file matches it"

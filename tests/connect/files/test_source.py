@@ -288,15 +288,15 @@ def test_files_that_are_not_read_are_named(tmp_path: Path, caplog: pytest.LogCap
 @pytest.mark.parametrize(
     ("name", "value", "why"),
     [
-        ("topic", "", "cannot name a topic"),
-        ("topic", "web logs", "cannot name a topic"),
-        ("parser.regex", "x", "it goes together with parser=regex"),
-        ("multiline.start", "[", "it is no regular expression"),
-        ("parser", "regex", "it goes together with parser=regex"),
-        ("timezone", "Middle/Earth", "there is no time zone"),
-        ("encoding", "klingon", "is no encoding"),
-        ("encoding", "utf-7", "is no encoding"),
-        ("encoding", "base64", "is no encoding"),
+        ("topic", "", "is not a valid topic name"),
+        ("topic", "web logs", "is not a valid topic name"),
+        ("parser.regex", "x", "parser=regex must be set together"),
+        ("multiline.start", "[", "invalid regular expression"),
+        ("parser", "regex", "parser=regex must be set together"),
+        ("timezone", "Middle/Earth", "unknown time zone"),
+        ("encoding", "klingon", "unsupported encoding"),
+        ("encoding", "utf-7", "unsupported encoding"),
+        ("encoding", "base64", "unsupported encoding"),
     ],
 )
 def test_bad_settings_are_named(name: str, value: str, why: str) -> None:

@@ -58,12 +58,12 @@ def test_tls_as_the_jdbc_driver_has_it(query: str, expected: dict[str, str]) -> 
         ("jdbc:postgresql://db/shop?sslhostnameverifier=Mine", "sslhostnameverifier"),
         ("jdbc:postgresql://db/shop?ssl=perhaps", "ssl=perhaps"),
         ("jdbc:postgresql://db/shop?sslfactory=org.example.Mine", "sslfactory"),
-        ("jdbc:postgresql://db/shop?sslmode=require&sslmode=disable", "sslmode is there twice"),
+        ("jdbc:postgresql://db/shop?sslmode=require&sslmode=disable", "sslmode is given twice"),
         ("postgresql://db/shop?sslMode=require", "sslMode"),
         ("jdbc:sqlite:/a.db?journal_mode=WAL", "journal_mode"),
         ("jdbc:sqlite::memory:", "memory"),
         ("sqlite:a.db", "sqlite:///relative/path"),
-        ("jdbc:mysql://db/shop", "other databases are not served"),
+        ("jdbc:mysql://db/shop", "other databases are not supported"),
     ],
 )
 def test_what_is_not_served_is_named(url: str, named: str) -> None:
@@ -83,7 +83,7 @@ def test_a_login_is_in_one_place() -> None:
         "user": "ann",
         "password": "p w",
     }
-    with pytest.raises(ValueError, match=r"the user is in the address and in connection\.user"):
+    with pytest.raises(ValueError, match=r"the user is in both the URL and connection\.user"):
         parse_address("jdbc:postgresql:x?user=bob", "ann")
     with pytest.raises(ValueError, match="SQLite has no users"):
         parse_address("jdbc:sqlite:/a.db", "ann")

@@ -15,12 +15,14 @@ from moldau.connect.sql.connecting import connect
 
 
 def test_a_file_that_cannot_be_opened_is_named(tmp_path: Path) -> None:
-    with pytest.raises(ConnectionError, match=r"no/such\.db does not open: unable to open database file"):
+    with pytest.raises(
+        ConnectionError, match=r"cannot open the SQLite database .*no/such\.db: unable to open database file"
+    ):
         connect(parse_address(f"jdbc:sqlite:{tmp_path}/no/such.db"), writes=True)
 
 
 def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    command = r"pip install 'moldau\[connect\]'"
+    command = r"pip install .*psycopg"
     monkeypatch.setitem(sys.modules, "moldau.connect.sql.postgresql", None)
     with pytest.raises(BadSettings, match=command):
         connect(parse_address("jdbc:postgresql:shop"), writes=False)

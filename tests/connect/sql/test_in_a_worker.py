@@ -49,7 +49,7 @@ def _once(rig: Rig, config: dict[str, str]) -> Task:
 def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: Rig, sqlite: Target) -> None:
     config = _sink(sqlite, **{"errors.tolerance": "all"})
     _produce(rig, b"1", b"2")
-    assert "there is no table lines" in str(_once(rig, config).failure)
+    assert "the table lines does not exist" in str(_once(rig, config).failure)
     sqlite.sql("CREATE TABLE lines (id int)")
     _once(rig, config)
     Cluster(rig.connection).delete_topic("lines")

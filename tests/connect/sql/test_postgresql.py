@@ -106,7 +106,7 @@ def test_values_beyond_a_column_are_refusals(
 
 def test_a_server_that_does_not_answer_is_named() -> None:
     port = free_port()
-    with pytest.raises(ConnectionError, match=f"PostgreSQL does not answer: .*{port}") as caught:
+    with pytest.raises(ConnectionError, match=f"cannot connect to PostgreSQL: .*{port}") as caught:
         PostgreSQL(PostgreSQLAddress({"host": "127.0.0.1", "port": str(port), "password": "secret"}))
     assert "secret" not in str(caught.value)
     assert "\n" not in str(caught.value)

@@ -301,7 +301,7 @@ def test_all_tables_or_those_that_are_named(target: Target) -> None:
 
     assert topics() == ["db-a", "db-b.c"]
     assert topics(**{"table.whitelist": "b.c"}) == ["db-b.c"]
-    with pytest.raises(ValueError, match=r"there is no table x\.y in the database"):
+    with pytest.raises(ValueError, match=r"the table x\.y in table\.whitelist does not exist"):
         topics(**{"table.whitelist": "a,x.y"})
 
 
@@ -309,9 +309,9 @@ def test_all_tables_or_those_that_are_named(target: Target) -> None:
     ("table", "more", "why"),
     [
         ("t (a bigint, b bigint, PRIMARY KEY (a, b))", {}, "primary key of t is not one column"),
-        ("t (a text PRIMARY KEY)", {}, "the column a of t does not count up"),
+        ("t (a text PRIMARY KEY)", {}, "the column a of t cannot be the incrementing column"),
         ("t (a bigint)", {"incrementing.column.name": "b"}, "the table t has no column b"),
-        ('"my table" (a bigint PRIMARY KEY)', {}, "no topic can be called 'my table'"),
+        ('"my table" (a bigint PRIMARY KEY)', {}, "'my table' is not a valid topic name"),
     ],
 )
 def test_tables_that_do_not_fit(target: Target, table: str, more: dict[str, str], why: str) -> None:
@@ -339,7 +339,7 @@ def test_settings_that_do_not_go_together(settings: dict[str, str], named: str) 
 
 def test_a_database_that_is_not_there_is_not_made(tmp_path: Path) -> None:
     settings = {"connection.url": f"jdbc:sqlite:{tmp_path}/typo.db", "mode": "incrementing", **SETTINGS}
-    with pytest.raises(ConnectionError, match=r"typo\.db does not open"):
+    with pytest.raises(ConnectionError, match=r"cannot open the SQLite database .*typo\.db"):
         MemoryTopics().run(SqlSource("c", settings))
     assert not list(tmp_path.iterdir())
 

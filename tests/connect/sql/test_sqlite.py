@@ -76,7 +76,7 @@ def test_digits_that_sqlite_would_lose_are_refused(database: SQLite) -> None:
         database.create(NAME, {"decimal": sa.Numeric()}, [])
         table = database.find(NAME)
         assert table is not None
-        with pytest.raises(ValueError, match="make its column one of TEXT"):
+        with pytest.raises(ValueError, match="use a TEXT column"):
             database.insert(table, ["decimal"], [(Decimal("1234567890.1234567"),)])
 
 

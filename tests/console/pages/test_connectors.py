@@ -23,7 +23,7 @@ def test_failed_connectors_come_first(full: Full) -> None:
 
 def test_why_a_task_failed_and_no_password(full: Full) -> None:
     page = full.web.get("/connectors/show?connector=broken")
-    assert "PostgreSQL does not answer" in page.text
+    assert "cannot connect to PostgreSQL" in page.text
     assert "connection.password hidden" in page.text
     assert "do-not-show" not in page.source + full.web.get("/connectors/edit?connector=broken").source
     assert full.web.get("/connectors/show?connector=nobody").status == 404
@@ -81,7 +81,7 @@ def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: 
     rules.write_text(f'[[mask]]\ntopics = ["{masked}"]\nvalue = ["email"]\n')
     with Web({"here": full.around.bootstrap}, Options(connect=full.around.connect, masking=read(str(rules)))) as web:
         page = web.get("/connectors/show?connector=broken").text
-    assert ("PostgreSQL does not answer" in page) != hidden
+    assert ("cannot connect to PostgreSQL" in page) != hidden
     assert ("ConnectionError: the text is hidden" in page) == hidden
 
 
