@@ -1,1 +1,1 @@
-"""Who somebody is, and how they prove it: pure logic. Sockets, clocks and files are given from outside."""
+"""Authentication, authorization and auditing as pure logic. Sockets, clocks and files are arguments."""

@@ -1,8 +1,8 @@
-"""Who may do what with which resource: access control entries and what they decide, as Kafka's StandardAuthorizer.
+"""ACLs and the authorizer, with the semantics of Kafka's StandardAuthorizer. Pure.
 
-Pure, and never any I/O: entries come in, decisions come out. A deny wins over every allow; READ, WRITE, DELETE and
-ALTER allow DESCRIBE too, ALTER_CONFIGS allows DESCRIBE_CONFIGS (a deny implies nothing). Entries stand by resource:
-a decision looks at the entries of the name, of its prefixes and of "*", however many others there are.
+A deny wins over every allow. READ, WRITE, DELETE and ALTER imply DESCRIBE, and ALTER_CONFIGS implies DESCRIBE_CONFIGS;
+a deny implies nothing. ACLs are indexed by resource, so a decision looks only at those of the name, its prefixes and
+"*".
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ ANY_NAME = "*"
 ANY_HOST = "*"
 ANY_USER = "User:*"
 CLUSTER_NAME = "kafka-cluster"
-CACHE_MAX = 50_000  # decisions that are remembered; then all are forgotten, so that memory has an end
-CACHED_NAME_MAX = 500  # characters: a request may name what nobody has, as long as it likes
+CACHE_MAX = 50_000  # cached decisions; a full cache is cleared
+CACHED_NAME_MAX = 500  # longer names are not cached: a request can contain names of any length
 
 
 class Resource(IntEnum):
@@ -33,7 +33,7 @@ class Resource(IntEnum):
 
 
 class Pattern(IntEnum):
-    """How an entry's resource name is meant; Kafka's numbers. ANY and MATCH stand in filters only."""
+    """How an ACL's resource name is matched; Kafka's numbers. ANY and MATCH are for filters only."""
 
     UNKNOWN = 0
     ANY = 1
@@ -43,7 +43,7 @@ class Pattern(IntEnum):
 
 
 class Operation(IntEnum):
-    """What is done; Kafka's numbers."""
+    """Kafka's numbers."""
 
     UNKNOWN = 0
     ANY = 1
@@ -72,7 +72,7 @@ class Permission(IntEnum):
     ALLOW = 3
 
 
-# What can be done with a kind of resource, as `authorized_operations` of an answer show it.
+# The operations of each resource type, as `authorized_operations` in responses reports them.
 OPERATIONS: dict[Resource, tuple[Operation, ...]] = {
     Resource.TOPIC: (
         Operation.READ,
@@ -102,7 +102,7 @@ OPERATIONS: dict[Resource, tuple[Operation, ...]] = {
     ),
 }
 
-# Operations of an allowing entry that let the asked one pass.
+# For each requested operation, the operations of an ALLOW entry that permit it.
 _ALLOWS: dict[int, frozenset[int]] = {
     operation: frozenset({operation, Operation.ALL}) for operation in range(max(Operation) + 1)
 }
@@ -111,7 +111,7 @@ _ALLOWS[Operation.DESCRIBE_CONFIGS] |= {Operation.ALTER_CONFIGS}
 
 
 class AclBinding(NamedTuple):
-    """One entry and what it stands on. Numbers are those of the enums, as stored: others than known match nothing."""
+    """An ACL and its resource pattern. The numbers are enum values as stored; unknown ones match nothing."""
 
     resource: int
     name: str
@@ -123,7 +123,7 @@ class AclBinding(NamedTuple):
 
 
 class AclFilter(NamedTuple):
-    """Which entries are meant: None and ANY mean all, `Pattern.MATCH` those that decide about a resource."""
+    """Selects ACLs. None and ANY match all; the pattern type MATCH selects those that apply to a resource."""
 
     resource: int = Resource.ANY
     name: str | None = None
@@ -134,7 +134,6 @@ class AclFilter(NamedTuple):
     permission: int = Permission.ANY
 
     def matches(self, acl: AclBinding) -> bool:
-        """Whether `acl` is meant."""
         return (
             self.resource in (Resource.ANY, acl.resource)
             and self.principal in (None, acl.principal)
@@ -158,7 +157,7 @@ class AclFilter(NamedTuple):
 
 
 class Explanation(NamedTuple):
-    """What was decided, the entry that did (if one did), and in words."""
+    """A decision, the ACL that caused it (if any), and the reason in words."""
 
     allowed: bool
     acl: AclBinding | None
@@ -166,7 +165,7 @@ class Explanation(NamedTuple):
 
 
 class Authorizer:
-    """Decides over one set of entries; replaced as a whole when they change. Remembers what it decided."""
+    """Authorizes against one fixed set of ACLs and caches its decisions. It is replaced when they change."""
 
     __slots__ = ("_cache", "_literal", "_of_type", "_prefix_sizes", "_prefixed", "allow_without_acl", "super_users")
 
@@ -209,7 +208,7 @@ class Authorizer:
         self._cache[key] = allowed
 
     def explain(self, principal: str, host: str, operation: int, resource: int, name: str) -> Explanation:
-        """The same, and by which rule."""
+        """Like `allows`, with the reason."""
         if principal in self.super_users:
             return Explanation(True, None, f"{principal} is a super user")
         allowing: AclBinding | None = None
@@ -232,7 +231,7 @@ class Authorizer:
         return Explanation(False, None, "the resource has no entries")
 
     def allows_some(self, principal: str, host: str, operation: int, resource: int) -> bool:
-        """Whether there may be some resource of this kind with which `principal` may do it (Kafka's rules, KIP-679).
+        """Whether `principal` may do this on at least one resource of this type (Kafka's rules, KIP-679).
 
         Implied operations do not count here, as in Kafka.
         """
@@ -244,7 +243,7 @@ class Authorizer:
         return known
 
     def _some(self, principal: str, host: str, operation: int, resource: int) -> bool:
-        # Kafka asks for a name that nobody has, so that super users and open clusters pass whatever is denied.
+        # Kafka first checks a dummy name, so that super users and open clusters pass whatever is denied.
         if self.allows(principal, host, operation, resource, "hardcode"):
             return True
         allowed: list[AclBinding] = []
@@ -265,7 +264,7 @@ class Authorizer:
         return any(not _covered(acl, denied) for acl in allowed)
 
     def operations(self, principal: str, host: str, resource: Resource, name: str) -> int:
-        """What may be done, a bit for each operation's number."""
+        """The authorized operations, as a bit per operation number."""
         return sum(
             1 << operation
             for operation in OPERATIONS[resource]
@@ -273,7 +272,7 @@ class Authorizer:
         )
 
     def _about(self, resource: int, name: str) -> Iterator[AclBinding]:
-        """The entries that stand on a resource."""
+        """The ACLs that apply to a resource."""
         yield from self._literal.get((resource, name), ())
         if name != ANY_NAME:
             yield from self._literal.get((resource, ANY_NAME), ())

@@ -1,11 +1,11 @@
-"""Access control entries as sentences: to type, to read, and to keep in a file whose changes can be compared.
+"""The text format of ACLs, for the command line and for files under version control.
 
     allow User:alice read on topic orders
     allow User:alice write on topic prefixed team-a. from 10.0.0.1
     deny  User:* all on cluster
 
-One entry a line, in one order, so that the same entries make the same text. A word with a space or a quote in it stands
-in quotes, as JSON writes it; `#` begins a comment. Pure.
+One ACL per line, sorted, so that the same ACLs give the same text. A word that contains a space or a quote is written
+as a JSON string; `#` starts a comment.
 """
 
 from __future__ import annotations
@@ -31,25 +31,25 @@ E = TypeVar("E", bound=IntEnum)
 
 
 class NotAnEntry(MoldauError):
-    """A sentence that is none of these."""
+    """The text is not a valid ACL."""
 
 
 def word(value: IntEnum) -> str:
-    """A kind, an operation or a permission as it is written."""
+    """The text form of a resource type, an operation or a permission."""
     return value.name.lower().replace("_", "-")
 
 
 def value_of(text: str, among: Sequence[E], what: str) -> E:
-    """The value that `text` names. Raises NotAnEntry."""
+    """The value that `text` names. Raises AclSyntaxError."""
     wanted = text.lower().replace("_", "-")
     for value in among:
         if word(value) == wanted:
             return value
-    raise NotAnEntry(f"{text} is no {what}: there are {', '.join(map(word, among))}")
+    raise NotAnEntry(f"{text} is not a valid {what}: use one of {', '.join(map(word, among))}")
 
 
 def sentence(acl: AclBinding) -> str:
-    """One entry. Raises ValueError for numbers that no entry has."""
+    """Format one ACL. Raises ValueError for unknown enum values."""
     kind = Resource(acl.resource)
     parts = [word(Permission(acl.permission)), _written(acl.principal), word(Operation(acl.operation)), ON, word(kind)]
     if kind != Resource.CLUSTER:
@@ -60,21 +60,23 @@ def sentence(acl: AclBinding) -> str:
 
 
 def entries(words: Sequence[str]) -> list[AclBinding]:
-    """The entries of one sentence; several where it names several operations, parted by commas. Raises NotAnEntry."""
+    """Parse one line; comma-separated operations give one ACL each. Raises AclSyntaxError."""
     if len(words) < 5 or words[3].lower() != ON:
-        raise NotAnEntry("an entry reads: allow|deny PRINCIPAL OPERATION on KIND [prefixed] NAME [from HOST]")
+        raise NotAnEntry(
+            "expected an ACL of the form: allow|deny PRINCIPAL OPERATION on KIND [prefixed] NAME [from HOST]"
+        )
     permission = value_of(words[0], PERMISSIONS, "permission")
     principal = words[1]
     if ":" not in principal:
-        raise NotAnEntry(f"{principal} is no principal: write User:{principal}")
-    kind = value_of(words[4], KINDS, "kind of resource")
+        raise NotAnEntry(f"{principal} is not a principal: write User:{principal}")
+    kind = value_of(words[4], KINDS, "resource type")
     pattern, name, host = _resource(kind, list(words[5:]))
     operations = [value_of(each, OPERATIONS, "operation") for each in words[2].split(",")]
     return [AclBinding(kind, name, pattern, principal, host, each, permission) for each in operations]
 
 
 def _resource(kind: Resource, rest: list[str]) -> tuple[Pattern, str, str]:
-    """Pattern, name and host; the number of words tells them apart, whatever a resource is named."""
+    """Pattern type, name and host. The number of words tells them apart, whatever the resource is called."""
     if kind == Resource.CLUSTER and rest[:1] != [CLUSTER_NAME]:
         rest.insert(0, CLUSTER_NAME)
     pattern = Pattern.LITERAL
@@ -84,17 +86,17 @@ def _resource(kind: Resource, rest: list[str]) -> tuple[Pattern, str, str]:
     if len(rest) == 3 and rest[1].lower() == FROM:
         return pattern, rest[0], rest[2]
     if len(rest) != 1:
-        raise NotAnEntry(f"behind {word(kind)} stands: [prefixed] NAME [from HOST]")
+        raise NotAnEntry(f"after {word(kind)}, expected: [prefixed] NAME [from HOST]")
     return pattern, rest[0], ANY_HOST
 
 
 def text(acls: Iterable[AclBinding]) -> str:
-    """All entries, a line each, in an order that does not depend on theirs."""
+    """Format ACLs, one per line, sorted."""
     return "".join(f"{sentence(acl)}\n" for acl in sorted(acls))
 
 
 def parse(source: str) -> list[AclBinding]:
-    """The entries of a text, each once. Raises NotAnEntry, which names the line."""
+    """Parse a text, dropping duplicates. Raises AclSyntaxError with the line number."""
     found: dict[AclBinding, None] = {}
     for number, line in enumerate(source.splitlines(), 1):
         try:
@@ -126,5 +128,5 @@ def _words(line: str) -> list[str]:
         try:
             found.append(json.loads(f'"{match["quoted"]}"'))
         except ValueError:
-            raise NotAnEntry(f'"{match["quoted"]}" is not written as JSON would') from None
+            raise NotAnEntry(f'"{match["quoted"]}" is not a valid JSON string') from None
     return found

@@ -1,7 +1,6 @@
-"""Who guesses too much: failed logins by address, of which so many in a minute are allowed.
+"""Limits failed logins per client address and minute, with a leaky bucket per address.
 
-Each address has a bucket that a failure fills and time empties. Addresses of IPv6 count by their first half: whoever
-has one of them has all behind it. Pure; bounded in memory.
+IPv6 addresses are counted by their /64 prefix, since one client usually controls all of it. Pure; memory is bounded.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ class FailedLogins:
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
-        self._levels: dict[str, tuple[float, int]] = {}  # how full, and when that was so; the longest ago first
+        self._levels: dict[str, tuple[float, int]] = {}  # bucket level and its time, oldest first
 
     def failed(self, address: str, now_ms: int) -> None:
         """Count a failure."""
@@ -42,7 +41,7 @@ class FailedLogins:
 
 @lru_cache(maxsize=1024)
 def network(address: str) -> str:
-    """What counts as one address."""
+    """The key that an address is counted under."""
     try:
         found = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:

@@ -1,7 +1,7 @@
-"""Certificates for development and small sites: an authority of one's own, and what it issues.
+"""A small certificate authority, for development and small sites.
 
-Keys are ECDSA on P-256: every client knows them, and a handshake costs the broker a tenth of what RSA asks. Wants
-`cryptography` (`pip install 'moldau[security]'`); the broker itself does not need this module.
+Keys are ECDSA on P-256: every client supports them, and a handshake costs the broker a tenth of an RSA one. Needs the
+`security` extra; the broker itself does not import this module.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _BEFORE = timedelta(hours=1)
 
 
 class NotAHost(ValueError):
-    """What cannot stand in a certificate as a broker's name or address."""
+    """The text is neither a host name nor an IP address."""
 
 
 class Issued(NamedTuple):
@@ -32,7 +32,7 @@ class Issued(NamedTuple):
 
 
 def authority(name: str, now: datetime, days: int) -> Issued:
-    """A new authority, which signs itself."""
+    """Create a self-signed certificate authority."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _named(name)
     builder = _builder(subject, subject, key.public_key(), now, days)
@@ -42,14 +42,14 @@ def authority(name: str, now: datetime, days: int) -> Issued:
 
 
 def issue(by: Issued, name: str, hosts: Sequence[str], now: datetime, days: int) -> Issued:
-    """A certificate for a broker that answers at `hosts` (names, addresses), or for a client, which has none.
+    """Issue a certificate for a broker at `hosts` (names or addresses), or for a client if there are none.
 
     Raises ValueError when `by` cannot be read.
     """
     signer = serialization.load_pem_private_key(by.key, None)
     issuer = x509.load_pem_x509_certificate(by.certificate)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise ValueError("the authority's key is none that `moldau cert ca` makes")
+        raise ValueError("the CA key is not an EC key as `moldau cert ca` creates it")
     key = ec.generate_private_key(ec.SECP256R1())
     builder = _builder(_named(name), issuer.subject, key.public_key(), now, days)
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)

@@ -1,4 +1,4 @@
-"""Why somebody is not let in. Never here: what a peer is told beyond the text, nor any secret in a text."""
+"""Authentication errors. Their messages never contain a secret."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from moldau.core.base.errors import MoldauError
 
 
 class AuthenticationFailed(MoldauError):
-    """The proof does not hold. The text is for the peer: it says nothing that the peer did not know."""
+    """The credentials are invalid. The message is sent to the peer, so it reveals nothing new."""
 
 
 class OutOfTurn(MoldauError):
-    """A step of authentication that cannot come now: nothing is answered."""
+    """A SASL message arrived in the wrong state."""
 
 
 class TokenRefused(MoldauError):
-    """A token of OAUTHBEARER is worth nothing. The text is for the broker's log and never holds the token."""
+    """An OAUTHBEARER token is invalid. The message is for the broker's log and never contains the token."""
 
 
 class UnknownKey(TokenRefused):
-    """A token names a key that is not among those we have: newer ones may be there."""
+    """A token names a key that is not in the key set; a refresh may bring it."""

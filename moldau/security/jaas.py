@@ -1,9 +1,9 @@
-r"""JAAS configurations as Kafka's settings hold them: one login module, a flag, options. And files, with several.
+r"""Parses JAAS configurations: one login module with a flag and options in a setting, or several in a file.
 
     org.apache.kafka.common.security.plain.PlainLoginModule required  // comments: to the end of a line, and /* */
         user_alice="secret" user_bob="a\tb\"\101";
 
-In quotes \a \b \f \n \r \t \v and one to three octal digits are Java's escapes; any other character behind a backslash
+In quotes \a \b \f \n \r \t \v and one to three octal digits are Java's escapes; any other character after a backslash
 stands for itself. No message here quotes a value: they are secrets.
 """
 
@@ -53,14 +53,14 @@ def parse_jaas(text: str) -> LoginModule:
         raise ConfigError("a JAAS configuration is one login module, a flag and options, closed by ;")
     module, flag, rest = tokens[0].text, tokens[1].text, signs[2:-1]
     if flag.lower() not in FLAGS:
-        raise ConfigError(f"a JAAS configuration has one of {', '.join(FLAGS)} behind its login module")
+        raise ConfigError(f"a JAAS configuration needs one of {', '.join(FLAGS)} after its login module")
     if rest != ["", "=", ""] * (len(rest) // 3):
         raise ConfigError('the options of a JAAS configuration are written name="value"')
     return LoginModule(module.rpartition(".")[2], _options(tokens))
 
 
 def jaas_options(text: str) -> dict[str, str]:
-    """The options in `text`, whatever else it says or lacks: for clients, which need no more. Raises ConfigError."""
+    """The options in `text`, without validating the rest: clients need no more. Raises ConfigError."""
     return _options(_tokens(text))
 
 
@@ -90,7 +90,7 @@ def plain_users(text: str) -> dict[str, str]:
 
 
 def _unescaped(text: str) -> str:
-    """What stands between quotes, with Java's escapes resolved."""
+    """Resolve Java's escapes in a quoted value."""
     return _ESCAPE.sub(_character, text)
 
 

@@ -1,9 +1,9 @@
-"""When the keys that sign tokens are fetched: now and then, sooner after a failure or for a key that is not known.
+"""The refresh schedule of a JSON Web Key Set: periodic, and sooner after a failure or for an unknown key.
 
     fetched -----refresh_ms-----> due            failed --backoff_ms, twice as long each time--> due
     an unknown key: due at once, but not again within UNKNOWN_KEY_MS
 
-Whoever sends tokens with keys that do not exist causes one fetch in that time, no more. Pure; times are monotonic.
+So tokens with made-up key ids cause at most one fetch in that time. Pure; times are monotonic.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ class KeyTimes:
         return True
 
     def succeeded(self, now_ms: int) -> None:
-        """The keys are here."""
+        """The fetch succeeded."""
         self.fetching = False
         self._next_backoff_ms = self._backoff_ms
         self.due_ms = now_ms + self._refresh_ms
 
     def failed(self, now_ms: int) -> None:
-        """They are not; the old ones stay good."""
+        """The fetch failed; the old keys stay valid."""
         self.fetching = False
         self.due_ms = now_ms + self._next_backoff_ms
         self._next_backoff_ms = min(2 * self._next_backoff_ms, self._backoff_max_ms)
 
     def unknown_key(self, now_ms: int) -> bool:
-        """A token names a key that we do not have: whether there may soon be newer ones."""
+        """A token names an unknown key: schedule a fetch if allowed, and return whether one is coming."""
         if self.fetching:
             return True
         if now_ms < self._unknown_again_ms:

@@ -1,10 +1,10 @@
-r"""SASL OAUTHBEARER (RFC 7628), the server's side: one message with a token, and who stands in it.
+r"""SASL OAUTHBEARER (RFC 7628), server side.
 
-    client: n,,\x01auth=Bearer TOKEN\x01traceId=123\x01\x01      server: nothing, it is proven
+    client: n,,\x01auth=Bearer TOKEN\x01traceId=123\x01\x01      server: empty on success, else
                                                                  server: {"status":"invalid_token"}
-    client: \x01 (it has read that)                              server: refused
+    client: \x01 (acknowledgement)                               server: authentication failed
 
-What a token is worth is for whoever checks it (`claims.py`, `signatures.py`). Never here: a token in a text.
+The token validator is an argument. An error message never contains a token.
 """
 
 from __future__ import annotations
@@ -29,34 +29,33 @@ _AUTH = re.compile(r"(?P<scheme>\w+) +(?P<token>[-_~+/.A-Za-z0-9]+=*)", re.ASCII
 
 
 class Bearer(NamedTuple):
-    """Whom a good token speaks for, and until when (wall clock)."""
+    """The subject of a valid token, and its expiry time (wall clock)."""
 
     subject: str
     expires_ms: int
 
 
 class Wanted(NamedTuple):
-    """What the claims of a token have to be."""
+    """The requirements on a token's claims."""
 
     issuer: str = ""  # empty: any
-    audiences: tuple[str, ...] = ()  # one of them; empty: the token is for nobody in particular
+    audiences: tuple[str, ...] = ()  # one must match; empty: the token must name no audience
     subject_claim: str = "sub"
     clock_skew_ms: int = 30_000
 
 
-# Who stands in a token, or why it is worth nothing.
+# Validates a token.
 Checker = Callable[[str], Pending[Bearer | TokenRefused]]
 
 
 class BearerExchange(Exchange):
-    """One authentication. The client is not told why its token is refused."""
+    """One authentication. The client is not told why its token is rejected."""
 
     def __init__(self, check: Checker) -> None:
         self._check = check
         self._refused = False
 
     def step(self, token: bytes) -> bytes | Pending[Answer]:
-        """See `Exchange`."""
         if self._refused:
             raise AuthenticationFailed(_REFUSAL if token == _ACKNOWLEDGED else "Invalid OAUTHBEARER message")
         authzid, bearer_token = parse_first(token)
@@ -91,5 +90,5 @@ def parse_first(message: bytes) -> tuple[str, str]:
     values = dict(pairs)
     auth = _AUTH.fullmatch(values.pop("auth", ""))
     if auth is None or auth["scheme"].lower() != "bearer" or len(values) + 1 != len(pairs):
-        raise AuthenticationFailed("Invalid OAUTHBEARER client first message: 'auth' is to be 'Bearer' and one token")
+        raise AuthenticationFailed("Invalid OAUTHBEARER client first message: 'auth' must be 'Bearer' and one token")
     return saslname_decoded(match["authzid"] or ""), auth["token"]

@@ -10,9 +10,9 @@ from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl import Exchange
 
 PARTS = 3
-# Compared are digests of one length: how long a comparison takes says nothing of the password's own.
+# Digests of equal length are compared, so that timing does not reveal the password's length.
 _KEY = secrets.token_bytes(32)
-_NOBODYS = secrets.token_urlsafe(32)  # compared where there is no such user
+_NOBODYS = secrets.token_urlsafe(32)  # compared for an unknown user
 
 
 class PlainExchange(Exchange):
@@ -22,7 +22,7 @@ class PlainExchange(Exchange):
         self._users = users
 
     def step(self, token: bytes) -> bytes:
-        """Check the message; nothing is said in return. Raises AuthenticationFailed."""
+        """Check the credentials; the response is empty. Raises AuthenticationFailed."""
         parts = _text(token).split("\0")
         if len(parts) != PARTS:
             raise AuthenticationFailed(f"Invalid SASL/PLAIN response: expected 3 tokens, got {len(parts)}")

@@ -1,8 +1,8 @@
-"""Who a client certificate stands for: `ssl.principal.mapping.rules` (KIP-371). Pure.
+"""Maps a client certificate's subject to a principal: `ssl.principal.mapping.rules` (KIP-371). Pure.
 
 Rules are `DEFAULT` (the distinguished name as it is) or `RULE:pattern/replacement/[LU]`, separated by commas; the
-first whose pattern matches the whole name counts. Patterns and replacements are Java's: what Python would read
-otherwise is translated, or refused when the rules are read.
+first whose pattern matches the whole name applies. Patterns and replacements use Java's syntax; what Python would
+interpret differently is translated, or rejected when the rules are parsed.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ _SPLITTER = re.compile(rf"\s*({_RULE})\s*(?:,\s*|$)", re.ASCII)
 _PARSER = re.compile(_RULE, re.ASCII)
 _REFERENCE = re.compile(r"\$([0-9]+)")
 _CASES: dict[str, Callable[[str], str]] = {"L": str.lower, "U": str.upper, "": str}
-# What Java has and Python reads as something else, or not at all.
+# Java syntax that Python interprets differently or not at all.
 _JAVAS_OWN = re.compile(r"\\[pPhHRXkGQEzvVNcuxe0]|\[[^\]]*(?:\[|&&)")
 
 
 class NoRuleMatches(Exception):
-    """No rule fits a distinguished name: its owner is let in as nobody."""
+    """No rule matches a distinguished name."""
 
 
 class Rule(NamedTuple):
@@ -34,18 +34,18 @@ class Rule(NamedTuple):
     case: str
 
     def apply(self, name: str) -> str | None:
-        """The user's name; None where the rule does not fit. Raises NoRuleMatches for an impossible replacement."""
+        """The mapped name; None if the rule does not match. Raises NoRuleMatches for an invalid replacement."""
         if self.pattern is None:
             return name
         if self.pattern.fullmatch(name) is None:
             return None
         template = _literal_where_no_group(self.replacement, self.pattern.groups)
-        # As in Java every match is replaced, also an empty one behind the last character.
+        # As in Java every match is replaced, also an empty one after the last character.
         return _CASES[self.case](self.pattern.sub(lambda found: _expanded(template, found), name))
 
 
 class PrincipalRules:
-    """Rules as they stand in the settings. Raises ValueError for what is none."""
+    """The parsed value of `ssl.principal.mapping.rules`. Raises ValueError for an invalid rule."""
 
     def __init__(self, text: str) -> None:
         self._rules: list[Rule] = []
@@ -55,16 +55,16 @@ class PrincipalRules:
                 self._rules.append(rule)
 
     def user(self, distinguished_name: str) -> str:
-        """Who has a certificate of this subject, as RFC 2253 writes it. Raises NoRuleMatches."""
+        """The user name for a subject in RFC 2253 form. Raises NoRuleMatches."""
         for rule in self._rules:
             name = rule.apply(distinguished_name)
             if name is not None:
                 return name
-        raise NoRuleMatches(f"no rule of ssl.principal.mapping.rules fits {distinguished_name}")
+        raise NoRuleMatches(f"no rule of ssl.principal.mapping.rules matches {distinguished_name}")
 
 
 def _rule(text: str) -> Rule | None:
-    """One rule; None for an empty one, which counts for nothing."""
+    """Parse one rule; None for an empty one."""
     found = _PARSER.match(text)
     if found is None or found.end() != len(text):
         raise ValueError(f"Invalid rule: {text}")
@@ -75,7 +75,7 @@ def _rule(text: str) -> Rule | None:
     pattern = found.group(2)
     foreign = _JAVAS_OWN.search(pattern)
     if foreign is not None:
-        raise ValueError(f"Invalid rule: {text}: {foreign.group()} is not understood in patterns here")
+        raise ValueError(f"Invalid rule: {text}: {foreign.group()} is not supported in patterns")
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("error")
@@ -127,7 +127,7 @@ def _expanded(template: str, found: re.Match[str]) -> str:
 
 
 def _group(template: str, at: int, found: re.Match[str]) -> tuple[str, int]:
-    """What a reference behind a `$` stands for, and where the text goes on."""
+    """The value of the group reference after a `$`, and the position after it."""
     try:
         if template[at : at + 1] == "{":
             end = template.index("}", at)

@@ -1,10 +1,10 @@
-"""One connection's SASL dialogue: handshake, tokens, and at their end a name; then, after a while, again (KIP-368).
+"""The server-side SASL state machine of one connection, including re-authentication (KIP-368).
 
     HANDSHAKE -> TOKENS -> DONE -> (handshake again) TOKENS -> ...          any failure -> FAILED, for good
                   | ^
-                CHECKING, where a proof takes longer than a call
+                CHECKING, while credentials are verified asynchronously
 
-Pure: what is sent and when a connection ends is for whoever holds it.
+Pure: the caller sends the responses and closes the connection.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from moldau.security.errors import AuthenticationFailed, OutOfTurn
 TOKENS_MAX = 8  # messages of one exchange; no mechanism needs more than three
 
 
-# The answer to a message, or why it proves nothing; now or later.
+# The response to a SASL message, or the failure.
 Answer = bytes | AuthenticationFailed
 
 
 class Exchange(ABC):
     """One authentication by one mechanism."""
 
-    user: str | None = None  # who it is, once that is proven
-    claimed: str | None = None  # the user that is to be proven, if there is one of that name
-    expires_ms: int | None = None  # when the proof ends, by the wall clock; None: never
-    by_token = False  # proven by a delegation token, which may not make others
+    user: str | None = None  # set once authenticated
+    claimed: str | None = None  # the claimed user, if it exists
+    expires_ms: int | None = None  # when the credential expires (wall clock); None: never
+    by_token = False  # authenticated by a delegation token, which may not create tokens
 
     @abstractmethod
     def step(self, token: bytes) -> bytes | Pending[Answer]:
-        """The answer to the client's next message. Raises AuthenticationFailed."""
+        """The response to the client's next message. Raises AuthenticationFailed."""
 
 
 class State(Enum):
@@ -45,7 +45,7 @@ class State(Enum):
 
 
 class Dialogue:
-    """`mechanisms`: how each enabled mechanism begins an exchange, by its name."""
+    """`mechanisms`: a factory of `SaslServer` for each enabled mechanism, by name."""
 
     def __init__(self, mechanisms: Mapping[str, Callable[[], Exchange]], token_bytes_max: int) -> None:
         self._mechanisms = mechanisms
@@ -54,8 +54,8 @@ class Dialogue:
         self._tokens = 0
         self.state = State.HANDSHAKE
         self.mechanism = ""
-        self.user: str | None = None  # the last one that was proven
-        self.expires_ms: int | None = None  # see `Exchange`
+        self.user: str | None = None  # the last authenticated user
+        self.expires_ms: int | None = None  # when its credential expires (wall clock)
         self.by_token = False
 
     @property
@@ -65,16 +65,16 @@ class Dialogue:
 
     @property
     def claimed(self) -> str | None:
-        """As whom the client comes, if there is such a user; None once that is proven."""
+        """The user that the client claims to be, if it exists; None once authenticated."""
         return None if self._exchange is None else self._exchange.claimed
 
     def handshake(self, mechanism: str) -> bool:
-        """Choose a mechanism; False when it is not enabled, which ends the dialogue.
+        """Choose a mechanism. Returns False and fails for good if it is not enabled.
 
-        Raises OutOfTurn during an exchange or after a failure.
+        Raises IllegalSaslState during an exchange or after a failure.
         """
         if self.state not in (State.HANDSHAKE, State.DONE):
-            raise OutOfTurn("SaslHandshake came in the middle of an authentication")
+            raise OutOfTurn("SaslHandshake was received during an authentication")
         again = self.user is not None and mechanism != self.mechanism
         begin = self._mechanisms.get(mechanism)
         if begin is None or again:
@@ -87,17 +87,17 @@ class Dialogue:
         return True
 
     def step(self, token: bytes) -> bytes | Pending[Answer]:
-        """The answer to the client's next token; `state` is DONE after the last one, and `user` is set.
+        """The response to the client's next token. After the last one `state` is DONE and `user` is set.
 
-        Raises AuthenticationFailed, OutOfTurn.
+        Raises AuthenticationFailed or IllegalSaslState.
         """
         exchange = self._exchange
         if self.state is not State.TOKENS or exchange is None:
-            raise OutOfTurn("a token came without a handshake")
+            raise OutOfTurn("a SASL token was received without a handshake")
         self._tokens += 1
         try:
             if len(token) > self._token_bytes_max or self._tokens > TOKENS_MAX:
-                raise AuthenticationFailed("Authentication failed: the message is too large, or one too many")
+                raise AuthenticationFailed("Authentication failed: the message is too large, or there are too many")
             answer = exchange.step(token)
             if not isinstance(answer, Pending):
                 self._finish(exchange)

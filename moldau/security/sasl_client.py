@@ -1,7 +1,6 @@
-"""What a client says to log in by SASL: PLAIN (RFC 4616), SCRAM (RFC 5802, 7677) and OAUTHBEARER (RFC 7628). Used by
-programs and by brokers that connect to each other.
+"""The client side of SASL PLAIN (RFC 4616), SCRAM (RFC 5802, 7677) and OAUTHBEARER (RFC 7628), without I/O.
 
-Never here: sockets, frames, and the server's side (`plain.py`, `scram.py`).
+Used by our clients and for connections between brokers.
 """
 
 from __future__ import annotations
@@ -17,17 +16,17 @@ from moldau.security.scram import ITERATIONS_MAX, Mechanism, salted_password
 PLAIN = "PLAIN"
 SCRAM = {each.sasl_name: each for each in Mechanism}
 OAUTHBEARER = "OAUTHBEARER"
-MECHANISMS = (PLAIN, *SCRAM)  # by a name and a password
+MECHANISMS = (PLAIN, *SCRAM)  # those that use a name and a password
 SERVER_FIRST_FIELDS = 3  # r, s and i of the server's first message
 
-# What a client says, one message after the other; each answer of the server is sent in.
+# Yields the client's messages; each response of the server is sent in.
 Dialogue = Generator[bytes, bytes, None]
 
 
 def dialogue(mechanism: str, user: str, password: str, nonce: str) -> Dialogue:
     """The client's messages in one of MECHANISMS, or in OAUTHBEARER: there the password is the token.
 
-    The dialogue raises AuthenticationFailed for a server that proves nothing, or whose messages are none of SCRAM.
+    The generator raises AuthenticationFailed if a SCRAM server's message or signature is invalid.
     """
     if mechanism == OAUTHBEARER:
         return _bearer(password)
@@ -40,7 +39,7 @@ def _plain(user: str, password: str) -> Dialogue:
 
 def _bearer(token: str) -> Dialogue:
     refusal = yield f"n,,\x01auth=Bearer {token}\x01\x01".encode()
-    if refusal:  # the broker says why, and ends the dialogue with an error once it was heard
+    if refusal:  # the broker sent an error, and fails the authentication once that is acknowledged
         yield b"\x01"
 
 
@@ -54,7 +53,7 @@ def _scram(mechanism: Mechanism, user: str, password: str, nonce: str) -> Dialog
         or not fields.get("r", "").startswith(nonce)
         or not fields.get("i", "").isdigit()
     ):
-        raise AuthenticationFailed("the broker's SCRAM message cannot be understood")
+        raise AuthenticationFailed("the broker's SCRAM message is invalid")
     if int(fields["i"]) > ITERATIONS_MAX * 64:
         raise AuthenticationFailed(f"the broker asks for {fields['i']} iterations of SCRAM")
     salted = salted_password(mechanism, password, base64.b64decode(fields["s"]), int(fields["i"]))

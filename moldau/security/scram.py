@@ -3,10 +3,9 @@
     client: n,,n=alice,r=CNONCE          server: r=CNONCE+SNONCE,s=SALT,i=ITERATIONS
     client: c=biws,r=CNONCE+SNONCE,p=PROOF      server: v=SIGNATURE
 
-A delegation token proves its owner like a password: `tokenauth=true` behind the first nonce says that the name is a
-token's id (KIP-48). A user who is not there goes through the whole exchange with a salt that stays the same from try to
-try, and fails at its end like a wrong password does: who asks does not learn which names exist. No channel binding, as
-in Kafka.
+Delegation tokens authenticate like passwords: `tokenauth=true` after the first nonce marks the name as a token id
+(KIP-48). An unknown user goes through the whole exchange with a stable fake salt and fails like a wrong password, so
+that clients cannot find out which names exist. No channel binding, as in Kafka.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ class Mechanism(IntEnum):
 
 
 class Credential(NamedTuple):
-    """What is stored of a password: neither it nor what a client proves itself with comes back from this."""
+    """A stored SCRAM credential. Neither the password nor the client key can be derived from it."""
 
     salt: bytes
     stored_key: bytes
@@ -70,9 +69,9 @@ class Credential(NamedTuple):
 
 
 class Known(NamedTuple):
-    """What is known of a name. `user`: who it speaks for; `expires_ms`: until when, by the wall clock.
+    """The result of looking up a name: its credential, the `user` it authenticates, and its expiry (wall clock).
 
-    `like`: where there is no credential, one of somebody else, whom nobody is to look like.
+    `like`: for an unknown name, another user's credential, whose shape the fake one imitates.
     """
 
     credential: Credential | None
@@ -81,12 +80,12 @@ class Known(NamedTuple):
     like: Credential | None = None
 
 
-# What is known of a name, now or later; the second argument says whether it is a delegation token's id.
+# Looks up a name; the second argument tells whether it is a delegation token id.
 Lookup = Callable[[str, bool], Known | Pending[Known]]
 
 
 def salted_password(mechanism: Mechanism, password: str, salt: bytes, iterations: int) -> bytes:
-    """What a client makes of its password; slow on purpose."""
+    """SaltedPassword of RFC 5802; slow on purpose."""
     return hashlib.pbkdf2_hmac(mechanism.digest, password.encode(), salt, iterations)
 
 
@@ -98,11 +97,7 @@ def credential(mechanism: Mechanism, salted: bytes, salt: bytes, iterations: int
 
 
 class ScramExchange(Exchange):
-    """One authentication.
-
-    `nonce`: the server's part of it, fresh and random. `secret`: of
-    this broker; it makes salts for users that are not there.
-    """
+    """One authentication. `nonce`: the server's random part. `secret`: seeds the fake salts of unknown users."""
 
     def __init__(self, mechanism: Mechanism, lookup: Lookup, nonce: str, secret: bytes) -> None:
         self._mechanism = mechanism
@@ -111,12 +106,11 @@ class ScramExchange(Exchange):
         self._secret = secret
         self._name = ""
         self._known = Known(None)
-        self._used: Credential | None = None  # the known one, or one that nobody can prove
+        self._used: Credential | None = None  # the real credential, or a fake one that no proof matches
         self._binding = b""
         self._said = ""  # the messages so far that the signatures cover
 
     def step(self, token: bytes) -> bytes | Pending[Answer]:
-        """See `Exchange`."""
         try:
             text = token.decode()
         except UnicodeDecodeError:
@@ -187,7 +181,7 @@ class ScramExchange(Exchange):
 
 
 def saslname_decoded(text: str) -> str:
-    """`=2C` and `=3D` are a comma and an equals sign; no other `=` may stand. Raises AuthenticationFailed."""
+    """`=2C` and `=3D` are a comma and an equals sign; any other `=` is invalid. Raises AuthenticationFailed."""
 
     def one(match: re.Match[str]) -> str:
         if match[0] == "=":

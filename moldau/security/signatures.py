@@ -1,10 +1,10 @@
-"""Signatures of tokens, by python-jose: the one place that uses it.
+"""Verifies the signatures of JSON Web Tokens. The only module that uses python-jose.
 
-Left to itself it takes tokens whose `crit` header it does not know, algorithms that nobody asked for, keys that are
-not for signatures, and any key of a set. So the token is taken apart by `claims.py` first, exactly one key is picked
-by its id, and the library is asked for one thing: whether that key made this signature with this algorithm.
+By itself python-jose accepts unknown `crit` headers, unexpected algorithms, keys that are not for signing, and any key
+of a set. So we parse the token first, pick exactly one key by its id, and ask the library only whether that key made
+this signature with this algorithm.
 
-Needs python-jose and cryptography (`pip install 'moldau[security]'`). Never here: fetching keys.
+Needs the `security` extra.
 """
 
 from __future__ import annotations
@@ -50,19 +50,19 @@ def keys_from(text: bytes) -> Keys:
             made = _made(entry, algorithm)
             if made is not None:
                 keys[place] = made
-    for place in twice:  # which of them is meant?
+    for place in twice:  # ambiguous
         keys.pop(place, None)
     if not keys:
-        raise ValueError("the key set has no key with an id (kid) that verifies signatures of RSA or ECDSA")
+        raise ValueError("the key set has no key with an id (kid) for RSA or ECDSA signatures")
     return keys
 
 
 def verify(text: str, keys: Keys, wanted: Wanted, now_ms: int) -> Bearer:
-    """Whom a signed token speaks for. Raises TokenRefused, UnknownKey."""
+    """Verify a signed token and its claims. Raises InvalidToken or UnknownSigningKey."""
     token = parse(text)
     key = keys.get((token.key_id, token.algorithm))
     if key is None:
-        raise UnknownKey("its key is not among those we have, or not for its algorithm")
+        raise UnknownKey("the key set has no key for its id (kid) and algorithm")
     _check_signature(token, key)
     return bearer_of(token.claims, wanted, now_ms)
 
@@ -71,11 +71,11 @@ def _check_signature(token: Token, key: Any) -> None:
     try:
         jws.verify(token.text, key, algorithms=[token.algorithm])
     except JOSEError:
-        raise TokenRefused("its signature does not hold") from None
+        raise TokenRefused("its signature is invalid") from None
 
 
 def _algorithms(entry: Any) -> tuple[str, ...]:
-    """What a key may be used with; nothing for one that is not for signatures, or cannot be named."""
+    """The algorithms that a key may be used with; none if it is not for signing or has no id."""
     if not isinstance(entry, dict) or not isinstance(entry.get("kid"), str) or not entry["kid"]:
         return ()
     operations = entry.get("key_ops", ["verify"])
@@ -92,6 +92,6 @@ def _made(entry: Mapping[str, Any], algorithm: str) -> Any:
     try:
         key = jwk.construct({name: entry[name] for name in _PUBLIC[entry["kty"]]}, algorithm)
         size = key.prepared_key.key_size
-    except Exception:  # noqa: BLE001 - whatever a broken key makes of the library, the others are good
+    except Exception:  # noqa: BLE001 - one broken key must not invalidate the others
         return None
     return None if entry["kty"] == "RSA" and not RSA_BITS_MIN <= size <= RSA_BITS_MAX else key

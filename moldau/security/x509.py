@@ -1,7 +1,6 @@
-"""What a broker must know of a certificate: whose it is, by the name Java gives it, and when it ends. Pure.
+"""Reads a certificate's subject, formatted as Java does, and its expiry time. Pure.
 
-Only as much of DER (X.690) and of certificates (RFC 5280) as that needs. Whether a certificate is to be trusted is
-OpenSSL's to say; nothing here is asked before it did.
+It parses only as much DER (X.690) and X.509 (RFC 5280) as that needs. OpenSSL has verified the certificate before.
 
     Certificate ::= SEQUENCE { tbs SEQUENCE { [0] version?, serial, algorithm, issuer, validity, subject, ... }, ... }
 """
@@ -13,7 +12,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-_SEQUENCE, _OID, _VERSION = 0x30, 0x06, 0xA0
+_VERSION = 0xA0
 _UTC_TIME = 0x17
 # RFC 2253, section 2.3: the attributes that are written by name.
 _NAMES = {
@@ -51,7 +50,7 @@ class Certificate(NamedTuple):
 
 
 def certificate(der: bytes) -> Certificate:
-    """Read one certificate. Raises ValueError for what is none."""
+    """Parse one certificate. Raises ValueError."""
     try:
         (whole,) = _elements(der)
         parts = list(_elements(next(_elements(whole.content)).content))
@@ -71,9 +70,9 @@ def in_pem(text: bytes) -> list[Certificate]:
 
 
 def pem_lines(text: str) -> str:
-    r"""PEM as OpenSSL reads it, from a setting that may have all of it on one line, as Kafka takes it.
+    r"""Reformat PEM for OpenSSL; like Kafka, we accept settings that have all of it on one line.
 
-    A `\n` may stand for the end of a line, as people write it in variables and files that allow one line only.
+    A literal `\n` counts as a line break, for variables and files that allow only one line.
     """
 
     def block(found: re.Match[str]) -> str:
@@ -124,7 +123,7 @@ def _attribute(pair: Element) -> str:
 
 
 def _escaped(text: str) -> str:
-    """Special characters behind a backslash, and blanks at both ends."""
+    """Escape special characters, and blanks at both ends, with a backslash."""
     made = _SPECIAL.sub(r"\\\1", text).replace("\0", r"\00")
     left = len(made) - len(made.lstrip(" \r"))
     right = len(made.rstrip(" \r")) if left < len(made) else len(made)

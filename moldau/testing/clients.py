@@ -1,7 +1,7 @@
-"""Clients for a test, closed at its end: confluent-kafka, aiokafka and kafka-python, each configured as its users know.
+"""Client factories for tests: confluent-kafka, aiokafka and kafka-python. Clients are closed when the test ends.
 
-A factory is called for confluent-kafka; `factory.aiokafka(...)` is awaited, `factory.kafka_python(...)` is called. What
-is given goes before the defaults here. Only the library that is asked for is imported.
+Call a factory for confluent-kafka, await `factory.aiokafka(...)`, or call `factory.kafka_python(...)`. Each takes its
+library's own settings, which override the defaults here. Only the requested library is imported.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 FLUSH_S = 5.0
 
 Close = Callable[[], None]
-# Has a client closed at the end of the test.
+# Registers a function that closes a client at the end of the test.
 Keep = Callable[[Close], None]
 
 
@@ -30,12 +30,12 @@ class MissingClient(MoldauError):
 
 
 class Factory:
-    """Makes clients of one kind for one test, connected to its broker."""
+    """Creates clients of one kind for one test, connected to its broker."""
 
     def __init__(self, bootstrap_servers: str, keep: Keep) -> None:
         self.bootstrap_servers = bootstrap_servers
         self._keep = keep
-        self._alive: list[Any] = []  # what would be destroyed with the test's last name for it, its answers with it
+        self._alive: list[Any] = []  # keeps clients from being collected, which would cancel their futures
 
     def _confluent(self, config: Mapping[str, Any] | None, **defaults: Any) -> dict[str, Any]:
         settings = {key.replace("_", "."): value for key, value in defaults.items()}
@@ -68,7 +68,7 @@ class ProducerFactory(Factory):
                 return  # the test closed it
             if left:
                 producer.purge()
-            if hasattr(producer, "close"):  # 2.13 and newer; else it ends with its last name
+            if hasattr(producer, "close"):  # 2.13 and newer; older ones close when they are collected
                 producer.close()
 
         self._keep(close)
@@ -148,7 +148,7 @@ def library(name: str) -> Any:
 
 
 def fresh_group() -> str:
-    """The id of a group that nobody used."""
+    """A new, unique group id."""
     return f"group-{uuid.uuid4().hex[:12]}"
 
 

@@ -1,8 +1,7 @@
-"""Faults on the real protocol of one broker: requests that fail, come late or lose their connection; partitions that
-stand still, time that jumps, a disk that is full.
+"""Fault injection for one broker: failed, delayed or disconnected requests, frozen partitions, time, a full disk.
 
-A broker without faults runs as ever: a fault puts a handler of its own before that of its API, in this broker's table,
-and takes it away once it is used up. Calls may come from any thread: `run` carries them to the broker's loop.
+A fault wraps the handler of its API in this broker only, and is removed once it is used up, so other requests cost
+nothing extra. Calls may come from any thread: `run` executes them on the broker's event loop.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ from moldau.testing.moved_clock import MovedClock
 
 T = TypeVar("T")
 PRODUCE, METADATA = 0, 3
-MESSAGE = "a test wants this error"
+MESSAGE = "error injected by a test"
 
 
 class Run(Protocol):
@@ -49,7 +48,7 @@ class Asked(NamedTuple):
     version: int
 
     def served(self) -> Any:
-        """The true answer."""
+        """The real handler's response."""
         return self.handler(self.ctx, self.request, self.version)
 
 
@@ -58,22 +57,22 @@ class Fault:
 
     def __init__(self, api: Api, times: int | None, client_id: str | None) -> None:
         if times is not None and times < 1:
-            raise ValueError(f"times={times} would meet no request: None meets all of them")
+            raise ValueError(f"times={times} would affect no request: use 1 or more, or None for all")
         self.api = api
         self.left = times
-        self.hits = 0  # requests it met
+        self.hits = 0  # requests affected so far
         self._client_id = client_id
         self._met = threading.Condition()
         self._end: Callable[[Fault], None] = _ended
 
     def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
-        """Block until it met so many requests. Raises TimeoutError. Not for the broker's own loop."""
+        """Block until it has affected `hits` requests. Raises TimeoutError. Do not call it on the broker's loop."""
         with self._met:
             if not self._met.wait_for(lambda: self.hits >= hits, timeout_s):
                 raise TimeoutError(f"{self.hits} of {hits} {self.api.name} requests came in {timeout_s} s")
 
     def cancel(self) -> None:
-        """No more requests are met."""
+        """Stop affecting requests."""
         self._end(self)
 
     def __enter__(self) -> Self:
@@ -85,11 +84,11 @@ class Fault:
         self.cancel()
 
     def meets(self, asked: Asked) -> bool:
-        """Whether a request is its to take."""
+        """Whether this fault applies to the request."""
         return self.left != 0 and (self._client_id is None or self._client_id == asked.ctx.client_id)
 
     def hit(self) -> None:
-        """It takes a request."""
+        """Count an affected request."""
         if self.left is not None:
             self.left -= 1
         with self._met:
@@ -97,34 +96,34 @@ class Fault:
             self._met.notify_all()
 
     def serve(self, asked: Asked) -> Any:
-        """What becomes of a request it takes."""
+        """Handle an affected request."""
         return asked.served()
 
 
 class Failing(Fault):
-    """Refused, nothing else happens."""
+    """Returns an error without handling the request."""
 
     code = ErrorCode.NONE
 
     def meets(self, asked: Asked) -> bool:
-        """Metadata of no topics only looks for brokers, and has no place for an error: it is let through."""
+        """A Metadata request for no topics only discovers brokers and cannot carry an error, so it passes."""
         no_topics = self.api.key == METADATA and asked.version > 0 and asked.request.topics == []
         return not no_topics and super().meets(asked)
 
     def serve(self, asked: Asked) -> Any:
         _, ctx, request, version = asked
         if self.api.key == PRODUCE and request.acks == 0:
-            raise CloseConnection(f"{MESSAGE}: {self.code.name}, and acks=0 has no answer")
+            raise CloseConnection(f"{MESSAGE}: {self.code.name}, and acks=0 has no response")
         answer = refusal(self.api, request, version, self.code, MESSAGE)
         if self.api.key == METADATA:
             answer = _metadata(answer, ctx, self.code)
         if answer is None:
-            raise CloseConnection(f"{MESSAGE}: {self.code.name}, which {self.api.name} version {version} cannot say")
+            raise CloseConnection(f"{MESSAGE}: {self.code.name}, which {self.api.name} version {version} cannot carry")
         return answer
 
 
 class Delayed(Fault):
-    """Served at once, answered later: a slow network, or a slow broker."""
+    """Handles the request at once and delays the response, like a slow network or broker."""
 
     seconds = 0.0
 
@@ -136,7 +135,7 @@ class Delayed(Fault):
 
 
 class Disconnecting(Fault):
-    """The connection ends: before the request is served, or after, so that only its answer is lost."""
+    """Closes the connection, before the request is handled or after, so that only the response is lost."""
 
     served = False
 
@@ -147,11 +146,11 @@ class Disconnecting(Fault):
                 answer.then(_let_go)
             else:
                 _let_go(answer)
-        raise CloseConnection(f"a test wants {self.api.name} to lose its connection")
+        raise CloseConnection(f"disconnect injected by a test for {self.api.name}")
 
 
 class Frozen:
-    """A partition that stands still. As a context manager it goes on with the end of the block."""
+    """A partition whose appends are not acknowledged. As a context manager it thaws at the end of the block."""
 
     def __init__(self, partition: Partition, run: Run) -> None:
         self._partition = partition
@@ -159,28 +158,26 @@ class Frozen:
         self._frozen = False
 
     def thaw(self) -> None:
-        """What was appended meanwhile is acknowledged and can be read. Twice is harmless."""
+        """Acknowledge what was appended meanwhile and make it readable. Idempotent."""
         self._run(self.thaw_on_loop)
 
     def freeze(self) -> None:
-        """On the loop."""
+        """Call it on the broker's loop."""
         self._partition.log.listener = self
         self._frozen = True
 
-    # The calls of the log, in place of the partition's.
+    # The log's listener interface, in place of the partition.
 
     def on_written(self) -> None:
-        """Nobody hears of it before it thaws."""
+        """Deferred until the partition thaws."""
 
     def on_synced(self) -> None:
-        """Nobody hears of it before it thaws."""
+        """Deferred until the partition thaws."""
 
     def on_start_moved(self) -> None:
-        """What is gone is gone, frozen or not."""
         self._partition.on_start_moved()
 
     def on_failed(self, error: ErrorCode) -> None:
-        """What fails fails, frozen or not."""
         self._partition.on_failed(error)
 
     def __enter__(self) -> Self:
@@ -192,7 +189,7 @@ class Frozen:
         self.thaw()
 
     def thaw_on_loop(self) -> None:
-        """`thaw` for who is on the broker's loop already."""
+        """`thaw` for callers on the broker's loop."""
         if self._frozen and not self._partition.closed:
             self._partition.log.listener = self._partition
             self._partition.on_written()
@@ -201,12 +198,12 @@ class Frozen:
 
 
 class Faults:
-    """The faults of one broker. `times` is how many requests of the API are met; None: all, until it is cancelled.
+    """The faults of one broker. `times` is the number of requests to affect; None means all, until cancelled.
 
-    `api` is Kafka's name of it ("Produce", "JoinGroup") or its key; `client_id` limits a fault to one client.
-    Where several faults wait for one API, each request is met by the oldest that takes it.
+    `api` is Kafka's name for it ("Produce", "JoinGroup") or its key; `client_id` limits a fault to one client. If
+    several faults apply to a request, the oldest wins.
 
-    `run` carries calls to the broker's loop; without one they have to come from it, and `Fault.wait` is not for them.
+    `run` executes calls on the broker's loop. Without it they must come from that loop, and cannot use `Fault.wait`.
     """
 
     def __init__(self, broker: Broker, run: Run | None = None) -> None:
@@ -218,21 +215,21 @@ class Faults:
     def fail(
         self, api: str | int, error: ErrorCode | str, *, times: int | None = 1, client_id: str | None = None
     ) -> Fault:
-        """Requests are refused with `error` (Kafka's name: "NOT_LEADER_OR_FOLLOWER") and change nothing.
+        """Fail requests with `error` (Kafka's name: "NOT_LEADER_OR_FOLLOWER") without handling them.
 
-        The answer names everything that was asked for. Where the API's version has no place for an error, and for
-        acks=0, the connection closes, as a broker's would.
+        The response lists everything that was requested. If the API version has no error field, and for acks=0, the
+        connection closes, as a broker's would.
         """
         fault = Failing(_api(api), times, client_id)
         fault.code = error if isinstance(error, ErrorCode) else _code(error)
         if fault.code is ErrorCode.NONE:
-            raise ValueError("NONE is no error: clients would take what was refused as done")
+            raise ValueError("NONE is not an error: clients would take the dropped request for a success")
         return self._set(fault)
 
     def delay(self, api: str | int, seconds: float, *, times: int | None = 1, client_id: str | None = None) -> Fault:
-        """Answers leave `seconds` later than they would; those behind them on the same connection wait too."""
+        """Delay responses by `seconds`. Later responses on the same connection wait too."""
         if not seconds >= 0:
-            raise ValueError(f"an answer cannot leave {seconds} seconds late")
+            raise ValueError(f"a response cannot be delayed by {seconds} seconds")
         fault = Delayed(_api(api), times, client_id)
         fault.seconds = seconds
         return self._set(fault)
@@ -240,7 +237,7 @@ class Faults:
     def disconnect(
         self, api: str | int, *, times: int | None = 1, client_id: str | None = None, served: bool = False
     ) -> Fault:
-        """The connection closes in place of an answer. `served`: the request takes effect first, its answer is lost."""
+        """Close the connection instead of responding. With `served` the request takes effect first."""
         fault = Disconnecting(_api(api), times, client_id)
         fault.served = served
         return self._set(fault)
@@ -248,7 +245,7 @@ class Faults:
     def freeze(self, topic: str, partition: int = 0) -> Frozen:
         """Records are appended and neither acknowledged nor readable until it thaws.
 
-        Raises LookupError for a partition that is not there.
+        Raises LookupError for a partition that does not exist.
         """
 
         def freeze() -> Frozen:
@@ -263,10 +260,10 @@ class Faults:
         return self._run(freeze)
 
     def advance(self, seconds: float) -> None:
-        """The broker's clocks jump on, and what is due by then happens.
+        """Move the broker's clocks forward, and run whatever becomes due.
 
-        Sessions of members and waiting answers expire, retention and the expiry of offsets see older records. Clients
-        do not jump along: a member whose session is shorter than the jump is gone, however lively it is.
+        Sessions and waiting requests expire; retention and offset expiry see older records. Clients' clocks do not
+        move, so a member whose session is shorter than the jump is removed even if it is alive.
         """
 
         def advance() -> None:
@@ -279,20 +276,20 @@ class Faults:
         self._run(advance)
 
     def fill_disk(self) -> None:
-        """From now on nothing more can be written: producers hear KAFKA_STORAGE_ERROR, reads go on."""
+        """Fail all writes from now on: producers get KAFKA_STORAGE_ERROR, and reads still work."""
         self._run(lambda: self._set_full(True))
 
     def free_disk(self) -> None:
-        """There is room again."""
+        """Undo `fill_disk`."""
         self._run(lambda: self._set_full(False))
 
     def clear(self) -> None:
-        """No faults: none waits, nothing is frozen, there is room on the disk, the wall clock is right again."""
+        """Remove all faults, thaw all partitions, free the disk and reset the wall clock."""
 
         self._run(self.clear_on_loop)
 
     def clear_on_loop(self) -> None:
-        """`clear` for who is on the broker's loop already."""
+        """`clear` for callers on the broker's loop."""
         for interceptor in self._interceptors.values():
             interceptor.clear()
         self._interceptors.clear()
@@ -308,7 +305,7 @@ class Faults:
         def put() -> Fault:
             table = self._broker.server.table
             if fault.api.key not in table.apis:
-                raise LookupError(f"this broker does not serve {fault.api.name}")
+                raise LookupError(f"this broker does not support {fault.api.name}")
             interceptor = self._interceptors.get(fault.api.key)
             if interceptor is None:
                 interceptor = self._interceptors[fault.api.key] = _Interceptor(table, fault.api.key)
@@ -326,7 +323,7 @@ class Faults:
 
 
 class _Interceptor:
-    """Stands before the handler of one API while faults wait for its requests."""
+    """Wraps the handler of one API while it has faults."""
 
     def __init__(self, table: Table, key: int) -> None:
         self._table = table
@@ -360,7 +357,7 @@ class _Interceptor:
 
 
 class _Late(Pending[Any]):
-    """An answer that is held for a while once it is there."""
+    """A response that is delayed once it is complete."""
 
     __slots__ = ("_inner", "_loop", "_seconds", "_timer")
 
@@ -389,7 +386,7 @@ class _Late(Pending[Any]):
 
 
 def _let_go(answer: Any) -> None:
-    """Nobody gets this answer: release the slices of files in it."""
+    """Release the file slices of a response that is never sent."""
     for topic in getattr(answer, "responses", ()):
         for part in getattr(topic, "partitions", ()):
             records = getattr(part, "records", None)
@@ -398,7 +395,7 @@ def _let_go(answer: Any) -> None:
 
 
 def _metadata(answer: Any, ctx: Context, code: ErrorCode) -> MetadataResponse:
-    """Clients ask this also to find the brokers: those are told rightly. Who asks for all topics is told of each."""
+    """A Metadata error response that still lists the broker. A request for all topics gets an error for each."""
     if answer is None:
         failed = [MetadataResponseTopic(code, topic.name, topic.id) for topic in ctx.image.topics_by_id.values()]
         answer = MetadataResponse(topics=failed)
@@ -413,7 +410,7 @@ def _here(call: Callable[[], T]) -> T:
 
 
 def _ended(_fault: Fault) -> None:
-    """A fault that was never set has no end."""
+    """Cancelling a fault that was never installed does nothing."""
 
 
 def _api(name: str | int) -> Api:

@@ -1,4 +1,4 @@
-"""A disk that a test can fill: then segments take no more bytes, as when the real one is full."""
+"""A disk that a test can fill, so that appends to segments fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The system's clocks, moved: what a broker under test takes for the time."""
+"""A clock that a test can move forward."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from moldau.core.base.clock import SystemClock
 
 
 class MovedClock(SystemClock):
-    """Runs like the system's clocks, ahead of them by what `move` was told."""
+    """Runs like the system's clocks, ahead of them by the sum of all `move` calls."""
 
     def __init__(self) -> None:
         self._wall_ahead_ms = 0
@@ -19,12 +19,12 @@ class MovedClock(SystemClock):
         return super().monotonic_ms() + self._monotonic_ahead_ms
 
     def move(self, ms: int) -> None:
-        """Both clocks jump on by `ms`, which must not be negative: time does not go back."""
+        """Move both clocks forward by `ms`, which must not be negative."""
         if ms < 0:
             raise ValueError("time does not go back: move the clock by a positive number")
         self._wall_ahead_ms += ms
         self._monotonic_ahead_ms += ms
 
     def right(self) -> None:
-        """The wall clock is the system's again. The monotonic one cannot go back, and its zero means nothing."""
+        """Reset the wall clock to the system's. The monotonic clock cannot go back."""
         self._wall_ahead_ms = 0

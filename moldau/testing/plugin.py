@@ -1,6 +1,6 @@
 """The pytest plugin: fixtures for a broker, topics and clients. pytest finds it by the entry point `pytest11`.
 
-Nothing of Moldau is imported before a fixture is used. docs/testing.md tells what there is.
+Nothing of Moldau is imported before a fixture is used. See docs/testing.md.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", f"{MARKER}(partitions=1, config=None): how moldau_topic is made: partitions, topic configs by name."
+        "markers", f"{MARKER}(partitions=1, config=None): the partition count and topic configs of moldau_topic."
     )
 
 
@@ -80,14 +80,14 @@ def moldau_topic(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) 
 
 @pytest.fixture
 def moldau_faults(moldau_broker: ThreadedBroker) -> Iterator[Faults]:
-    """What can go wrong at `moldau_broker`; all is well again at the end of the test."""
+    """Fault injection for `moldau_broker`. All faults are cleared at the end of the test."""
     yield moldau_broker.faults
     moldau_broker.faults.clear()
 
 
 @pytest.fixture
 def moldau_producer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> ProducerFactory:
-    """Makes producers: `moldau_producer()` of confluent-kafka, `await moldau_producer.aiokafka()`."""
+    """Creates producers: `moldau_producer()` of confluent-kafka, `await moldau_producer.aiokafka()`."""
     from moldau.testing.clients import ProducerFactory
 
     return ProducerFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))
@@ -95,7 +95,7 @@ def moldau_producer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroke
 
 @pytest.fixture
 def moldau_consumer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> ConsumerFactory:
-    """Makes consumers: `moldau_consumer(topic)` of confluent-kafka, `await moldau_consumer.aiokafka(topic)`."""
+    """Creates consumers: `moldau_consumer(topic)` of confluent-kafka, `await moldau_consumer.aiokafka(topic)`."""
     from moldau.testing.clients import ConsumerFactory
 
     return ConsumerFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))
@@ -103,7 +103,7 @@ def moldau_consumer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroke
 
 @pytest.fixture
 def moldau_admin(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> AdminFactory:
-    """Makes admin clients: `moldau_admin()` of confluent-kafka, `await moldau_admin.aiokafka()`."""
+    """Creates admin clients: `moldau_admin()` of confluent-kafka, `await moldau_admin.aiokafka()`."""
     from moldau.testing.clients import AdminFactory
 
     return AdminFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))
@@ -111,10 +111,10 @@ def moldau_admin(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) 
 
 @contextmanager
 def _quick_imports() -> Iterator[None]:
-    """Import the broker as everybody else does.
+    """Import the broker without pytest's assertion rewriting and without garbage collection.
 
-    pytest rewrites the asserts of every module of a plugin's distribution, and the collector goes through all that
-    pytest holds again and again while nothing becomes garbage: together that took more than the broker's start.
+    pytest rewrites every module of a plugin's distribution, and the collector repeatedly scans all that pytest holds.
+    Together they would take longer than the broker's start.
     """
     finders = enumerate(sys.meta_path)
     rewriting = [(at, finder) for at, finder in finders if type(finder).__name__ == "AssertionRewritingHook"]
@@ -132,9 +132,9 @@ def _quick_imports() -> Iterator[None]:
 
 
 def _keeper(request: pytest.FixtureRequest, broker: ThreadedBroker) -> Callable[[Callable[[], None]], None]:
-    """Has clients closed before anything else of the test ends: its topic, its event loop.
+    """Close clients before the test's topic and event loop are torn down.
 
-    What goes through now must not meet the faults of the test: a client that says goodbye would wait for an answer.
+    Faults are cleared first: a closing client would otherwise wait for responses that never come.
     """
 
     def keep(close: Callable[[], None]) -> None:

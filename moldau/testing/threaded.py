@@ -30,7 +30,7 @@ START_S = 60.0
 STOP_S = 30.0
 CALL_S = 30.0
 
-# Time that jumps must not end every connection, and what is checked now and then is checked soon.
+# A jump of the clock must not close every connection as idle.
 DEFAULTS: dict[str, Value] = {"connections.max.idle.ms": -1}
 
 _numbers = itertools.count(1)
@@ -39,8 +39,8 @@ _numbers = itertools.count(1)
 class ThreadedBroker:
     """One broker for tests: ephemeral unless `data_dir` is given, on a free port unless `port` is.
 
-    `config`: settings by Kafka's names. As a context manager it runs inside the block; it may be started again, with
-    what its directory holds if that is its own. `faults` are those of the current run.
+    `config` holds settings by Kafka's names. As a context manager it runs inside the block. It can be restarted, and
+    keeps its data if it has a `data_dir`. `faults` belong to the current run.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class ThreadedBroker:
 
     @property
     def faults(self) -> Faults:
-        """What can go wrong. Raises RuntimeError unless it runs."""
+        """Fault injection. Raises RuntimeError unless the broker is running."""
         if self._faults is None:
             raise RuntimeError("the broker is not running")
         return self._faults
@@ -96,7 +96,7 @@ class ThreadedBroker:
             raise self._problem
 
     def stop(self) -> bool:
-        """Stop in order; True if it ended clean. Twice is harmless."""
+        """Shut down; True if the shutdown was clean. Idempotent."""
         thread, self._thread = self._thread, None
         if thread is None:
             return self._clean
@@ -108,7 +108,7 @@ class ThreadedBroker:
         return self._clean and not thread.is_alive()
 
     def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Value] | None = None) -> str:
-        """Make a topic and wait until it is served; its name. Raises KafkaError with why it cannot be."""
+        """Create a topic, wait until it is available, and return its name. Raises KafkaError."""
         texts = [
             (key, str(value).lower() if isinstance(value, bool) else str(value))
             for key, value in (config or {}).items()
@@ -121,7 +121,7 @@ class ThreadedBroker:
         return name
 
     def delete_topic(self, name: str) -> None:
-        """Delete a topic. Raises KafkaError with why it cannot be."""
+        """Delete a topic. Raises KafkaError."""
         outcome = self._settle(lambda: self._embedded.server.controller.delete_topics([DoomedTopic(name)]))
         refusal = outcome if isinstance(outcome, Refusal) else outcome[0].refusal
         if refusal is not None:
@@ -162,7 +162,7 @@ class ThreadedBroker:
         with asyncio.Runner(loop_factory=loop_factory(self._loop_kind)) as runner:
             try:
                 runner.run(self._serve())
-            except BaseException as problem:  # noqa: BLE001 - told to who waits for the start
+            except BaseException as problem:  # noqa: BLE001 - raised again by `start`
                 self._problem = problem
             finally:
                 self._started.set()

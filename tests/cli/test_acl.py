@@ -20,8 +20,8 @@ from tests.support.saved_text import saved
     [
         (["create", "allow", "alice", "read", "on", "topic", "t"], "write User:alice"),
         (["delete", "--yes"], "select the ACLs with"),
-        (["delete", "--resource", "table"], "table is no kind"),
-        (["explain", "User:a", "peek", "topic", "t"], "peek is no operation"),
+        (["delete", "--resource", "table"], "table is not a valid"),
+        (["explain", "User:a", "peek", "topic", "t"], "peek is not a valid operation"),
     ],
 )
 def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -58,4 +58,4 @@ def test_a_file_with_a_wrong_line(tmp_path: Path, capsys: pytest.CaptureFixture[
     file = tmp_path / "acls"
     file.write_text("allow User:a read on topic t\nallow User:a\n")
     assert run(["acl", "import", str(file)]) == Exit.USAGE
-    assert "line 2: an entry reads" in capsys.readouterr().err
+    assert "line 2: expected an ACL of the form" in capsys.readouterr().err

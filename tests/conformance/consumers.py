@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.core.coordinators.coordinator import java_hash, partition_of_hash
+from moldau.core.coordinators.shard import java_hash, partition_of_hash
 from moldau.core.protocol.messages.consumer_group_describe import (
     ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse,

@@ -55,15 +55,15 @@ def test_the_cluster_has_one_name() -> None:
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("allow User:alice read topic", "an entry reads"),
-        ("permit User:alice read on topic t", "permit is no permission: there are allow, deny"),
+        ("allow User:alice read topic", "expected an ACL of the form"),
+        ("permit User:alice read on topic t", "permit is not a valid permission: use one of allow, deny"),
         ("allow alice read on topic t", "write User:alice"),
-        ("allow User:alice peek on topic t", "peek is no operation"),
-        ("allow User:alice read on table t", "table is no kind"),
-        ("allow User:alice read on topic", "behind topic stands"),
-        ("allow User:alice read on topic a b c d e", "behind topic stands"),
+        ("allow User:alice peek on topic t", "peek is not a valid operation"),
+        ("allow User:alice read on table t", "table is not a valid resource type"),
+        ("allow User:alice read on topic", "after topic, expected"),
+        ("allow User:alice read on topic a b c d e", "after topic, expected"),
         ('allow "User:alice read on topic t', "a quote is not closed"),
-        ('allow "User:\\x" read on topic t', "as JSON would"),
+        ('allow "User:\\x" read on topic t', "not a valid JSON string"),
     ],
 )
 def test_what_is_no_entry(line: str, words: str) -> None:

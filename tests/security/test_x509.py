@@ -51,7 +51,7 @@ WHOLE = certificate(oracle.Name([oracle.NameAttribute(NameOID.COMMON_NAME, "x")]
 
 
 @given(st.binary(max_size=60), st.integers(0, 400))
-def test_anything_else_is_none(noise: bytes, at: int) -> None:
+def test_damaged_input_raises_nothing_but_value_error(noise: bytes, at: int) -> None:
     whole = WHOLE
     for hostile in (noise, whole[:at], whole[:at] + noise + whole[at:]):
         try:

@@ -270,7 +270,7 @@ class World:
             return
         assert GROUP not in self.consumers.shard().groups, "one group of two kinds"
         held: dict[tuple[bytes, int], str] = {}
-        for member_id, standing in group.standings.items():
+        for member_id, standing in group.assignments.items():
             assert member_id in group.subscriptions, "partitions of nobody"
             assert standing.epoch <= group.target_epoch.epoch <= group.epoch, "ahead of the group"
             for epochs in (standing.assigned, standing.revoking):
@@ -360,10 +360,10 @@ class World:
         assert sorted(read) == sorted(everything), "not every partition is read, or not by one"
         if group is not None and members:
             assert group.state.value == "Stable", group.state
-            assert not any(standing.revoking for standing in group.standings.values())
+            assert not any(standing.revoking for standing in group.assignments.values())
 
 
 def durable(group: ConsumerGroup) -> tuple[Any, ...]:
     """All that must be in the log."""
     state = (group.epoch, group.topics_hash, group.target, group.target_epoch, group.regexes, group.owners)
-    return (*state, group.subscriptions, group.standings, group.instances)
+    return (*state, group.subscriptions, group.assignments, group.instances)

@@ -108,12 +108,12 @@ def test_what_cannot_be_set(faults: Faults) -> None:
         faults.fail("Produce", "NOT_A_LEADER")
     with pytest.raises(LookupError, match="no nowhere-0"):
         faults.freeze("nowhere")
-    with pytest.raises(ValueError, match="NONE is no error"):
+    with pytest.raises(ValueError, match="NONE is not an error"):
         faults.fail("Produce", "NONE")
-    with pytest.raises(ValueError, match="would meet no request"):
+    with pytest.raises(ValueError, match="would affect no request"):
         faults.disconnect("Produce", times=0)
     for seconds in (-1.0, float("nan")):
-        with pytest.raises(ValueError, match="seconds late"):
+        with pytest.raises(ValueError, match="cannot be delayed"):
             faults.delay("Produce", seconds)
 
 

@@ -1,1 +1,1 @@
-"""Coordinators: state machines whose log is a partition of an internal topic. Groups live in `group/`."""
+"""The group and transaction coordinators: state machines whose logs are the partitions of an internal topic."""

@@ -1,7 +1,6 @@
-"""Batches of a coordinator's log: records to bytes, and, as fast as we can, bytes to keys and values.
+"""Builds and reads the record batches of a coordinator's log.
 
-A replay reads every batch of the log and needs nothing of a record but its key and value, so this reads just those.
-What never lives here: what keys and values mean.
+Loading reads every batch and needs only keys and values, so this reader skips all other fields for speed.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
 
 NOT_PLAIN = CODEC_MASK | TRANSACTIONAL | CONTROL
 
-PIECE_BYTES = 8 * KIB  # some hundred records: a millisecond
+PIECE_BYTES = 8 * KIB  # a few hundred records, about a millisecond of replay
 
 _CONTROL_KEY = struct.Struct(">hh")  # version, type
 
@@ -49,7 +48,7 @@ Pair = tuple[bytes, bytes | None]
 
 
 class Contents(NamedTuple):
-    """What a replay needs of a batch."""
+    """The fields of a batch that replay needs."""
 
     producer_id: int
     is_transactional: bool
@@ -58,13 +57,13 @@ class Contents(NamedTuple):
 
 
 def build(records: list[StoredRecord], wall_ms: int, producer: Producer | None = None) -> bytes:
-    """One uncompressed batch, of the transaction of `producer` if there is one; its offsets are the log's to assign."""
+    """Build one uncompressed batch, transactional if `producer` is given. The log assigns its offsets."""
     made = [Record(delta, wall_ms, key, value) for delta, (key, value) in enumerate(records)]
     return build_batch(made) if producer is None else build_batch(made, producer=producer, transactional=True)
 
 
 def read_plain(data: bytes) -> list[Pair] | None:
-    """Keys and values of a stored batch; None for one that is compressed, transactional or broken: `read` it."""
+    """Fast path: a batch's keys and values, or None if it is compressed, transactional or corrupt (use `read`)."""
     if len(data) < HEADER_SIZE:
         return None
     header = HEADER.unpack_from(data)
@@ -78,9 +77,9 @@ def read_plain(data: bytes) -> list[Pair] | None:
 
 
 def in_pieces(stored: Iterable[bytes]) -> Iterator[bytes]:
-    """Stored batches, the large ones as several, so that a replay can stop in between.
+    """Split large batches into smaller ones, so that loading can yield in between.
 
-    Those that have to be replayed as a whole stay whole: compressed and transactional ones, and what is broken.
+    Compressed, transactional and corrupt batches stay whole.
     """
     for data in stored:
         header = HEADER.unpack_from(data) if len(data) > PIECE_BYTES else None
@@ -94,7 +93,7 @@ def _cut(data: bytes, header: Header) -> Iterator[bytes]:
     begin = position = HEADER_SIZE
     left = header[RECORD_COUNT]
     count = 0  # of records since `begin`
-    with suppress(IndexError, CorruptData):  # whoever replays the rest says what is wrong with it
+    with suppress(IndexError, CorruptData):  # replaying the rest reports the corruption
         while count < left:
             size, after = _varint(data, position)
             position = after + (size >> 1)
@@ -113,7 +112,7 @@ def _with_records(header: Header, records: bytes, count: int) -> bytes:
 
 
 def read(data: bytes) -> Contents:
-    """Any stored batch. Raises CorruptData."""
+    """Read any stored batch. Raises CorruptData."""
     batch = RecordBatch(data)
     position, end = HEADER_SIZE, batch.size
     if batch.codec:
@@ -138,7 +137,7 @@ def transaction_end(contents: Contents) -> TransactionEnd | None:
 
 def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[Pair]:
     # | length | attributes 1 | timestamp delta | offset delta | key length | key | value length | value | headers |
-    # Numbers are zig-zag varints: one byte up to 63, which most are. Nothing behind the value is read.
+    # Numbers are zig-zag varints: one byte up to 63, which most are. Nothing after the value is read.
     pairs: list[Pair] = []
     for _ in range(count):
         size = data[position]
@@ -170,7 +169,7 @@ def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[Pair]:
 
 
 def _varint(data: bytes, position: int) -> tuple[int, int]:
-    """An unsigned varint of up to five bytes, and the position behind it."""
+    """Read an unsigned varint of up to five bytes; return it and the position after it."""
     number = shift = 0
     while shift < 35:
         byte = data[position]
@@ -179,4 +178,4 @@ def _varint(data: bytes, position: int) -> tuple[int, int]:
         if byte < 0x80:
             return number, position
         shift += 7
-    raise CorruptData("a length of more than five bytes")
+    raise CorruptData("a varint is longer than five bytes")

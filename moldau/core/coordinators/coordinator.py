@@ -1,13 +1,12 @@
-"""The group coordinator as the handlers see it: which shard a group belongs to, and one method per question.
+"""The group coordinator's interface for the handlers: routes each request to the shard that owns the group.
 
-Every method returns its answer, or a `Pending` that the shard completes; an `ErrorCode` in the place of an answer is
-a refusal. What never lives here: rules of groups (`group/`), protocol versions (handlers).
+Every method returns its result, an `ErrorCode`, or a `Pending` that the shard completes with either. Group logic lives
+in the shard, protocol versions in the handlers.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import lru_cache
 from typing import Any, TypeVar
 
 from moldau.core.base.clock import Clock
@@ -35,13 +34,11 @@ from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat, Desc
 from moldau.core.coordinators.group.consumer.groups import World
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.coordinators.runtime import Answer, Runtime
-from moldau.core.coordinators.shard import Decision, Moment, ShardLog
+from moldau.core.coordinators.shard import Decision, Moment, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.waiting import gathered, mapped
 from moldau.core.metadata.image import ClusterImage
 
 T = TypeVar("T")
-
-CACHED_ID_LENGTH_MAX = 128
 
 
 class GroupCoordinator:
@@ -54,7 +51,7 @@ class GroupCoordinator:
         new_uuid: Callable[[], str],
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
-        """`new_uuid` makes the random part of member ids; `call_soon` runs a call in a later turn of the loop."""
+        """`new_uuid` generates the random part of member ids; `call_soon` schedules a call on the event loop."""
         self.config = config
         self.partitions = config.offsets_topic_partitions
         self.new_member_id = new_uuid
@@ -67,7 +64,7 @@ class GroupCoordinator:
             config.offset_commit_timeout_ms,
         )
 
-    # What the broker tells it
+    # Events from the broker
 
     def on_partition_led(self, index: int, log: ShardLog) -> None:
         """This broker leads partition `index` of `__consumer_offsets`, whose log is `log`."""
@@ -78,7 +75,7 @@ class GroupCoordinator:
         self._runtime.lose(index)
 
     def on_image(self, image: ClusterImage, before: ClusterImage) -> None:
-        """New committed metadata. To be called with the first image too, before anything is led."""
+        """Take over new committed metadata. Also called with the first image, before any partition is led."""
         self._world.image = image
         topic = image.topics_by_name.get(OFFSETS_TOPIC)
         self.partitions = self.config.offsets_topic_partitions if topic is None else len(topic.partitions)
@@ -87,21 +84,21 @@ class GroupCoordinator:
             self.on_topics_deleted(before.topics_by_id[topic_id].name for topic_id in gone)
 
     def reconfigure(self, config: GroupConfig) -> None:
-        """Take over the setting that may change while we run."""
+        """Apply the one dynamic setting."""
         self._world.assignment_interval_ms = config.consumer_assignment_interval_ms
 
     def on_topics_deleted(self, topics: Iterable[str]) -> None:
-        """Nobody's offsets in these topics mean anything any more."""
+        """Delete all committed offsets of these topics."""
         names = frozenset(topics)
         if names:
             self._runtime.run_everywhere(lambda shard, _now: shard.forget_topics(names))
 
     def tick(self, now_ms: int) -> None:
-        """Carry out what is due at `now_ms`, on the monotonic clock. After a late tick, drain the sockets first."""
+        """Run the timers due at `now_ms` (monotonic). After a late tick, drain the sockets first."""
         self._runtime.tick(now_ms)
 
     def next_deadline_ms(self) -> int | None:
-        """When `tick` is wanted next."""
+        """When the next `tick` is due."""
         return self._runtime.next_deadline_ms()
 
     # Members
@@ -110,66 +107,68 @@ class GroupCoordinator:
         """The partition of `__consumer_offsets` that a group belongs to."""
         return partition_of_hash(java_hash(group_id), self.partitions)
 
-    def join(self, ask: Join) -> Answer[JoinAnswer]:
-        """Enter a group; the answer comes with its next generation."""
-        if not ask.group_id:
-            return JoinAnswer(error=ErrorCode.INVALID_GROUP_ID, member_id=ask.member_id)
-        if not self.config.session_timeout_min_ms <= ask.session_timeout_ms <= self.config.session_timeout_max_ms:
-            return JoinAnswer(error=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=ask.member_id)
-        if ask.member_id == NO_MEMBER and ask.protocol_type and ask.protocols:
-            # The first one to come makes the group: a record of its own, so that the join is decided against it.
-            self._runtime.run(self.partition_for(ask.group_id), lambda shard, now: shard.create(ask.group_id, now))
-        return self._ask(ask.group_id, lambda shard, waiter, now: shard.join(ask, waiter, now))
+    def join(self, request: Join) -> Answer[JoinAnswer]:
+        """JoinGroup: completes when the group reaches its next generation."""
+        if not request.group_id:
+            return JoinAnswer(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id)
+        if not self.config.session_timeout_min_ms <= request.session_timeout_ms <= self.config.session_timeout_max_ms:
+            return JoinAnswer(error=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=request.member_id)
+        if request.member_id == NO_MEMBER and request.protocol_type and request.protocols:
+            # The first member creates the group, in a record of its own, so that the join is decided against it.
+            self._runtime.run(
+                self.partition_for(request.group_id), lambda shard, now: shard.create(request.group_id, now)
+            )
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.join(request, waiter, now))
 
-    def sync(self, ask: Sync) -> Answer[SyncAnswer]:
-        """Ask for an assignment; the answer comes with the leader's."""
-        if not ask.group_id:
+    def sync(self, request: Sync) -> Answer[SyncAnswer]:
+        """SyncGroup: completes when the leader has sent the assignment."""
+        if not request.group_id:
             return ErrorCode.INVALID_GROUP_ID
-        return self._ask(ask.group_id, lambda shard, waiter, now: shard.sync(ask, waiter, now))
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.sync(request, waiter, now))
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> Answer[ErrorCode]:
-        """A member is alive."""
+        """Heartbeat of a classic member."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
         answer: Answer[ErrorCode] = self._ask(
             group_id,
             lambda shard, waiter, now: shard.heartbeat(group_id, member_id, instance_id, generation, waiter, now),
         )
-        # While the group is being loaded nobody knows; its members shall stay calm.
+        # Members should not rejoin just because their group is being loaded.
         return ErrorCode.NONE if answer is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else answer
 
     def leave(self, group_id: str, leavers: list[Leaver]) -> Answer[list[Left]]:
-        """Members go."""
+        """LeaveGroup."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
         return self._ask(group_id, lambda shard, waiter, now: shard.leave(group_id, leavers, waiter, now))
 
     def unsupported_assignor(self, name: str | None) -> Refusal | None:
-        """Why members cannot ask for this assignor; None for one that is configured, and for no wish."""
+        """The error for an assignor that is not configured; None if it is, or if the member named none."""
         names = self.config.consumer_assignors
         if name is None or name in names:
             return None
         message = f"ServerAssignor {name} is not supported. Supported assignors: {', '.join(names)}."
         return Refusal(ErrorCode.UNSUPPORTED_ASSIGNOR, message)
 
-    def consumer_heartbeat(self, ask: ConsumerHeartbeat) -> Answer[HeartbeatAnswer]:
-        """A member of a KIP-848 group joins, lives or leaves. The request was checked before."""
-        return self._ask(ask.group_id, lambda shard, waiter, now: shard.consumer_heartbeat(ask, waiter, now))
+    def consumer_heartbeat(self, request: ConsumerHeartbeat) -> Answer[HeartbeatAnswer]:
+        """ConsumerGroupHeartbeat (KIP-848). The handler has validated the request."""
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.consumer_heartbeat(request, waiter, now))
 
     # Offsets
 
-    def commit(self, ask: Commit) -> Answer[list[ErrorCode]]:
-        """Store positions; one code for each, in order. An empty group id is fine here, as it always was."""
-        return self._ask(ask.group_id, lambda shard, waiter, now: shard.commit(ask, waiter, now))
+    def commit(self, request: Commit) -> Answer[list[ErrorCode]]:
+        """OffsetCommit: one error code per offset, in order. The empty group id is allowed, as in Kafka."""
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.commit(request, waiter, now))
 
-    def commit_in_transaction(self, ask: Commit, producer: tuple[int, int]) -> Answer[list[ErrorCode]]:
-        """Like `commit`, with the transaction of `producer` (id, epoch), which its coordinator knows to be open."""
+    def commit_in_transaction(self, request: Commit, producer: tuple[int, int]) -> Answer[list[ErrorCode]]:
+        """TxnOffsetCommit. The transaction coordinator has confirmed that `producer` (id, epoch) has one open."""
         return self._ask(
-            ask.group_id, lambda shard, waiter, now: transactional.commit(shard, ask, producer, waiter, now)
+            request.group_id, lambda shard, waiter, now: transactional.commit(shard, request, producer, waiter, now)
         )
 
     def end_transaction(self, index: int, marker: bytes) -> Answer[ErrorCode]:
-        """The transaction of a marker's producer ends in partition `index`; NONE once that is committed."""
+        """Append a transaction marker to partition `index`; NONE once it is committed."""
         return self._ask_shard(index, lambda _shard, waiter, _now: transactional.end(marker, waiter))
 
     def fetch(
@@ -180,7 +179,7 @@ class GroupCoordinator:
         require_stable: bool,
         member: tuple[str | None, int] = (None, NO_EPOCH),
     ) -> Answer[list[FetchedTopic]]:
-        """Read positions; of all topics for None. `member`: the id and epoch of a member of a KIP-848 group."""
+        """OffsetFetch, of all topics if `topics` is None. `member`: id and epoch of a KIP-848 member."""
         reader = Reader(group_id, *member)
         answer: Any = self._ask(
             group_id, lambda shard, waiter, _now: shard.fetch(reader, topics, require_stable, waiter)
@@ -190,23 +189,23 @@ class GroupCoordinator:
     # Deleting
 
     def delete(self, group_id: str) -> Answer[ErrorCode]:
-        """Delete a group that nobody is in, and its positions; NONE when it is gone. Any group id is fine here."""
+        """Delete an empty group and its offsets; NONE on success. Any group id is allowed."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.delete_group(group_id, waiter))
 
     def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]]) -> Answer[list[ErrorCode]]:
-        """Forget positions by topic and partitions; one code for each topic, in order."""
+        """OffsetDelete: one error code per topic, in order."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
         return self._ask(group_id, lambda shard, waiter, _now: shard.delete_offsets(group_id, topics, waiter))
 
-    # Showing
+    # Describing
 
     def describe(self, group_id: str) -> Answer[DescribedGroup]:
-        """One group; GROUP_ID_NOT_FOUND when there is none, OTHER_KIND when it is a KIP-848 group."""
+        """Describe a classic group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a KIP-848 group."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe(group_id, waiter))
 
     def describe_consumers(self, group_id: str) -> Answer[DescribedConsumerGroup]:
-        """One KIP-848 group; GROUP_ID_NOT_FOUND when there is none, OTHER_KIND when it is a classic group."""
+        """Describe a KIP-848 group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a classic group."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
 
     def list_groups(self) -> Answer[list[ListedGroup]]:
@@ -218,7 +217,7 @@ class GroupCoordinator:
         return mapped(gathered(answers), _joined_lists)
 
     def shards(self) -> list[GroupShard]:
-        """What this broker coordinates as it is now, committed or not: for metrics, to be looked at only."""
+        """The loaded shards, including uncommitted state. For metrics; read-only."""
         return self._runtime.loaded()
 
     def _ask(
@@ -233,7 +232,7 @@ class GroupCoordinator:
 
 
 def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic] | ErrorCode:
-    # Consumers older than 3.9 do not retry COORDINATOR_NOT_AVAILABLE here, but NOT_COORDINATOR sends them looking.
+    # Consumers before 3.9 do not retry COORDINATOR_NOT_AVAILABLE here; NOT_COORDINATOR makes them rediscover it.
     return ErrorCode.NOT_COORDINATOR if answer is ErrorCode.COORDINATOR_NOT_AVAILABLE else answer
 
 
@@ -242,28 +241,6 @@ def _joined_lists(answers: list[list[ListedGroup] | ErrorCode]) -> list[ListedGr
     for answer in answers:
         if not isinstance(answer, ErrorCode):
             groups += answer
-        elif answer is not ErrorCode.NOT_COORDINATOR:  # lost between question and answer: another broker lists it
+        elif answer is not ErrorCode.NOT_COORDINATOR:  # moved to another broker, which lists it
             return answer
     return groups
-
-
-def java_hash(text: str) -> int:
-    """Java's String.hashCode: signed 32 bits over UTF-16 units."""
-    # Every heartbeat asks. Long ids are not kept, so that what is kept stays small whatever clients send.
-    return _cached_hash(text) if len(text) <= CACHED_ID_LENGTH_MAX else _hash(text)
-
-
-def _hash(text: str) -> int:
-    units = text.encode("utf-16-be", "surrogatepass")
-    value = 0
-    for position in range(0, len(units), 2):
-        value = (31 * value + (units[position] << 8 | units[position + 1])) & 0xFFFFFFFF
-    return value - (1 << 32) if value & 0x80000000 else value
-
-
-_cached_hash = lru_cache(maxsize=10_000)(_hash)
-
-
-def partition_of_hash(value: int, partitions: int) -> int:
-    """Kafka's choice: the absolute value, where the smallest integer, which has none, counts as 0."""
-    return (0 if value == -(1 << 31) else abs(value)) % partitions

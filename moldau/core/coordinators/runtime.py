@@ -1,17 +1,14 @@
 """Runs the shards of one coordinator on their log partitions.
 
-    decide -> append -> replay at append -> answer at commit
+    decide -> append -> replay at append -> respond at commit
 
-A shard that cannot append, or whose appended records are lost, is thrown away and loaded again from its log: what
-it had replayed may not be there, or it has changed for a record that never was (`Decision.only_records`). Its waiters
-are told to find their coordinator again. Loading goes in slices, one a turn of the loop, so that a long log does not
-stop it. Time comes from outside (`tick`), and the outside drains its sockets first when a tick came late: a heartbeat
-that has arrived must count.
+If an append fails or appended records are lost, the shard may be ahead of its log (unless `only_records` was set). It
+is then unloaded and loaded again, and its waiting clients are told to find their coordinator again. Loading runs in
+slices, one per iteration of the event loop. Time comes from `tick`; after a late tick the caller drains its sockets
+first, so that heartbeats that have arrived count.
 
-While a log commits nothing, since too few replicas are in sync, reads do not wait for long: they are decided on a
-second shard, which has replayed what is committed and nothing else.
-
-What never lives here: any rule of a particular coordinator, threads, the clock's implementation.
+While a log cannot commit because too few replicas are in sync, reads do not wait long: they run on a second shard that
+has replayed only the committed records.
 """
 
 from __future__ import annotations
@@ -34,13 +31,13 @@ S = TypeVar("S", bound=Shard)
 T = TypeVar("T")
 Answer: TypeAlias = T | ErrorCode | Pending[T | ErrorCode]
 
-# What is loaded in one turn of the loop, whichever is over first: heartbeats of others must not be late.
+# Limits on loading per iteration of the event loop, so that other groups' heartbeats are not delayed.
 LOAD_SLICE_BYTES = 64 * 1024
 LOAD_SLICE_MS = 4
 LOAD_RETRY_MS = 1000
-READ_WAIT_MS = 500  # for a commit, where none comes
+READ_WAIT_MS = 500  # how long a read waits for a commit on a stalled log
 
-# What clients are told when the log cannot take or keep a record. The rest of the codes travels as it is.
+# Log errors as clients see them. Other codes are passed on unchanged.
 APPEND_ERRORS = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -58,7 +55,7 @@ Decide: TypeAlias = Callable[[S, Moment], Decision]
 
 @dataclass(slots=True)
 class _Committed(Generic[S]):
-    """What is committed up to `offset`, to be read only."""
+    """A read-only shard with the records committed up to `offset`."""
 
     shard: S
     offset: int
@@ -85,7 +82,7 @@ class _Slot(Generic[S]):
 
 @dataclass(slots=True)
 class _Wait:
-    """Answers that leave when the log has committed up to `end_offset`."""
+    """Replies that are sent once the log has committed up to `end_offset`."""
 
     slot: _Slot[Any]
     end_offset: int
@@ -115,7 +112,7 @@ class Runtime(Generic[S]):
         self._left = self._until_ms = 0  # what may be loaded in this turn of the loop, and until when
         self._slots: dict[int, _Slot[S]] = {}
         self._waits: deque[_Wait] = deque()  # in the order of their deadlines
-        self._reads: deque[tuple[int, _Wait, Decide[S]]] = deque()  # reads: when due, and what was asked
+        self._reads: deque[tuple[int, _Wait, Decide[S]]] = deque()  # (deadline, wait, operation)
 
     # Shards
 
@@ -136,20 +133,20 @@ class Runtime(Generic[S]):
         return list(self._slots)
 
     def loaded(self) -> list[S]:
-        """The shards that serve, to be looked at."""
+        """The loaded shards, read-only."""
         return [slot.shard for slot in self._slots.values() if slot.shard is not None]
 
     def state(self, index: int) -> ErrorCode:
-        """NONE when the shard serves, else what its clients are told."""
+        """NONE if the shard is loaded, else the error for its clients."""
         slot = self._slots.get(index)
         if slot is None or slot.retry_at_ms:
             return ErrorCode.NOT_COORDINATOR
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if slot.shard is None else ErrorCode.NONE
 
     def run(self, index: int, decide: Callable[[S, Moment], Decision]) -> ErrorCode:
-        """Let a shard decide, and carry it out. Anything but NONE: nothing was decided.
+        """Run `decide` on a shard and apply the result. Any code but NONE means that it did not run.
 
-        Whoever is to be answered hears it through their `Pending`, also when the log fails later.
+        Replies go to their `Pending`, also if the log fails later.
         """
         slot = self._slots.get(index)
         if slot is not None and slot.shard is None and slot.log.stalled:
@@ -164,7 +161,7 @@ class Runtime(Generic[S]):
         return ErrorCode.NONE
 
     def ask(self, index: int, decide: Callable[[S, Pending[T | ErrorCode], Moment], Decision]) -> Answer[T]:
-        """Like `run`, for a question: `decide` gives the answer to the `Pending` that it gets."""
+        """Like `run`, for a request: `decide` replies to the `Pending` that it is given."""
         waiter: Pending[T | ErrorCode] = Pending()
         error = self.run(index, lambda shard, now: decide(shard, waiter, now))
         if error is not ErrorCode.NONE:
@@ -172,12 +169,12 @@ class Runtime(Generic[S]):
         return waiter if waiter.value is None else waiter.value
 
     def look(self, index: int) -> S | None:
-        """A shard that serves, as it is now, committed or not: to be looked at only."""
+        """A loaded shard, including uncommitted state. Read-only."""
         slot = self._slots.get(index)
         return None if slot is None else slot.shard
 
     def run_everywhere(self, decide: Callable[[S, Moment], Decision]) -> None:
-        """Let every shard decide; those that are being loaded do so afterwards."""
+        """Run `decide` on every shard; on a loading one, once it is loaded."""
         for slot in list(self._slots.values()):
             if slot.shard is None:
                 slot.postponed.append(decide)
@@ -188,7 +185,7 @@ class Runtime(Generic[S]):
     # Time
 
     def tick(self, now_ms: int) -> None:
-        """Carry out what is due at `now_ms` (monotonic): load on, expire waits, expire timers."""
+        """Do what is due at `now_ms` (monotonic): retry loading, time out waits, run the shards' timers."""
         now = Moment(now_ms, self._clock.wall_ms())
         while self._reads and (self._reads[0][1].done or self._reads[0][0] <= now_ms):
             _, wait, decide = self._reads.popleft()
@@ -201,13 +198,13 @@ class Runtime(Generic[S]):
             if slot.retry_at_ms is not None and slot.retry_at_ms <= now_ms:
                 slot.retry_at_ms = None
                 self._settle(slot)
-            # While the log takes nothing, what a timer decides is lost, and the shard with it. Loaded again, it would
-            # decide the same at once.
+            # On a stalled log a timer's append fails and unloads the shard, and after loading the same timer would fire
+            # again at once.
             while slot.shard is not None and not slot.log.stalled and (decision := slot.shard.expire(now)) is not None:
                 self._carry_out(slot, decision, now)
 
     def next_deadline_ms(self) -> int | None:
-        """When `tick` is wanted next."""
+        """When the next `tick` is due."""
         deadlines = [self._waits[0].deadline_ms] if self._waits else []
         deadlines += [self._reads[0][0]] if self._reads else []
         for slot in self._slots.values():
@@ -241,7 +238,7 @@ class Runtime(Generic[S]):
             slot.log.when_committed(slot.log.end_offset, settled)
 
     def _begin_to_load(self, slot: _Slot[S]) -> None:
-        """Replay a log: now, or as soon as the others that came in this turn of the loop leave time for it."""
+        """Start loading: now, or in a later iteration if other shards have used up this one's budget."""
         slot.loading, slot.batches = self._make_shard(), None
         slot.records, slot.began_ms = 0, self._clock.monotonic_ms()
         if not self._turn_is_due:
@@ -272,7 +269,7 @@ class Runtime(Generic[S]):
             self._retry(slot, str(error))
 
     def _load_slice(self, slot: _Slot[S]) -> None:
-        """Replay as much as this turn of the loop has time for."""
+        """Replay as much as the budget of this loop iteration allows."""
         shard = slot.loading
         if shard is None or self._left <= 0:
             return
@@ -301,13 +298,13 @@ class Runtime(Generic[S]):
         slot.retry_at_ms = self._clock.monotonic_ms() + LOAD_RETRY_MS
 
     def _drop_lost_waits(self, slot: _Slot[S]) -> None:
-        """Whatever waits beyond the end of the log waits for something else than what will get those offsets."""
-        for wait in list(self._waits):  # who is answered may ask again at once
+        """Fail the waits beyond the log end offset: their offsets will be reused for other records."""
+        for wait in list(self._waits):  # a reply may cause a new request at once
             if wait.slot is slot and wait.end_offset > slot.log.end_offset:
                 self._finish(wait, ErrorCode.KAFKA_STORAGE_ERROR)
 
     def _unload(self, slot: _Slot[S]) -> None:
-        """Throw a shard away; everyone who waits in it has to find the coordinator again."""
+        """Discard a shard, and fail its waiting requests with NOT_COORDINATOR."""
         shard, slot.shard = slot.shard, None
         slot.loading, slot.batches = None, None
         if shard is not None:
@@ -315,7 +312,7 @@ class Runtime(Generic[S]):
                 waiter.complete(ErrorCode.NOT_COORDINATOR)
 
     def _read_committed(self, slot: _Slot[S], decide: Decide[S]) -> None:
-        """Have a question decided on what is committed."""
+        """Run `decide` on the committed state."""
         offset = slot.log.committed_offset
         if slot.committed is None or slot.committed.offset != offset:
             slot.committed = _Committed(self._make_shard(), offset, in_pieces(slot.log.batches()))
@@ -324,7 +321,7 @@ class Runtime(Generic[S]):
             self._load_committed(slot, slot.committed)
 
     def _load_committed(self, slot: _Slot[S], committed: _Committed[S]) -> None:
-        """Replay one slice; the rest follows in later turns of the loop. Then decide what was asked."""
+        """Replay one slice per loop iteration, then run the queued operations."""
         left, until_ms = LOAD_SLICE_BYTES, self._clock.monotonic_ms() + LOAD_SLICE_MS
         try:
             for batch in committed.batches:
@@ -341,7 +338,7 @@ class Runtime(Generic[S]):
             decision = decide(committed.shard, self._now())
             writes = decision.batch is not None or bool(decision.records)
             if (writes and not decision.only_records) or not decision.replies:
-                # It counts on records that cannot be written, or on others who would come: it is of no use any more.
+                # The shard now depends on records that cannot be written, or holds a waiting request: discard it.
                 slot.committed = None
                 for waiter in committed.shard.unload():
                     waiter.complete(ErrorCode.COORDINATOR_NOT_AVAILABLE)
@@ -351,7 +348,7 @@ class Runtime(Generic[S]):
     # Decisions
 
     def _carry_out(self, slot: _Slot[S], decision: Decision, now: Moment) -> _Wait | None:
-        """Append, replay, and answer once that is committed; what waits for it, if something does."""
+        """Append, replay, and reply once the records are committed. Returns the wait, if one is needed."""
         if decision.batch is not None:
             assert slot.shard is not None
             try:
@@ -391,19 +388,19 @@ class Runtime(Generic[S]):
         if error is not ErrorCode.NONE and self._slots.get(slot.index) is slot:
             self._fail(slot, error)
         if error is ErrorCode.NONE:
-            for consequence in then:  # before the answers: who hears them may ask what has come of it
+            for consequence in then:  # before the replies: a client may ask for the effect at once
                 consequence()
         self._finish(wait, error)
         while self._waits and self._waits[0].done:
             self._waits.popleft()
 
     def _fail(self, slot: _Slot[S], error: ErrorCode) -> None:
-        """The log lost what the shard has replayed: start over, at the next tick, when the log has put itself right.
+        """The log lost records that the shard has replayed: reload it at the next tick, after the log has recovered.
 
-        A log that fails again has not: on a full disk a timer that is due would have all of it read at every tick.
+        Repeated failures back off: on a full disk a due timer would otherwise reload the whole log at every tick.
         """
         if slot.shard is None:
-            return  # an earlier failure has seen to it
+            return  # an earlier failure has unloaded it
         now_ms, before_ms = self._clock.monotonic_ms(), slot.failed_ms
         slot.failed_ms = now_ms
         log.warning("%s %d: the log failed (%s), loading again", self._name, slot.index, error.name)

@@ -1,24 +1,41 @@
-"""What a coordinator shard is, and what it needs: plain values and two narrow protocols.
+"""The contract between a coordinator shard and the runtime, and the mapping of keys to shards.
 
-A shard decides a request against its state into a `Decision`: the records to append and the answers to give.
-The runtime appends the records, replays them into the shard at once, and lets the answers go when the log has
-committed them. What never lives here: clocks, logs, any rule of a particular coordinator.
+A shard turns a request into a `CoordinatorResult`: records to append and replies to send. The runtime appends the
+records, replays them into the shard at once, and sends the replies when the log has committed them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.java_order import string_hash
 from moldau.core.base.pending import Pending
 
 T = TypeVar("T")
 
+CACHED_ID_LENGTH_MAX = 128
+
+_cached_hash = lru_cache(maxsize=10_000)(string_hash)
+
+
+def java_hash(text: str) -> int:
+    """Java's String.hashCode: signed 32 bits over UTF-16 units."""
+    # Called for every heartbeat. Long ids are not cached, which bounds the cache's memory.
+    value = _cached_hash(text) if len(text) <= CACHED_ID_LENGTH_MAX else string_hash(text)
+    return value - (1 << 32) if value & 0x80000000 else value
+
+
+def partition_of_hash(value: int, partitions: int) -> int:
+    """As in Kafka: the absolute value modulo `partitions`, where Integer.MIN_VALUE counts as 0."""
+    return (0 if value == -(1 << 31) else abs(value)) % partitions
+
 
 class Moment(NamedTuple):
-    """Now: monotonic milliseconds for sessions and waits, wall milliseconds for what is stored."""
+    """The current time in milliseconds: monotonic for sessions and waits, wall clock for stored data."""
 
     monotonic_ms: int
     wall_ms: int
@@ -33,23 +50,23 @@ class StoredRecord(NamedTuple):
 
 @dataclass(slots=True)
 class Decision:
-    """What comes of one request or one timer."""
+    """The result of one request or timer."""
 
     records: list[StoredRecord] = field(default_factory=list)
     replies: list[tuple[Pending[Any], Any]] = field(default_factory=list)
-    # Answers that show what is in the log wait until all of it is committed, also when they append nothing.
+    # Hold the replies until the whole log is committed, even without records. For replies that expose its state.
     after_commit: bool = False
-    # Nothing in the shard has changed but by these records. If the log refuses them it goes on as it is.
+    # The shard changes only through these records, so it stays loaded if the log rejects them.
     only_records: bool = False
-    # A batch to be appended as it is, in the place of records: part of a transaction, or its end. It is replayed as at
-    # a loading, and if the log refuses it nothing else has changed.
+    # A batch to append instead of `records`: transactional offsets or a marker. It is replayed as during loading, and
+    # the shard stays loaded if the log rejects it.
     batch: bytes | None = None
-    # Called once all of it is committed, however long that takes: an answer is given up after a while, a consequence
-    # is not. Not called when the records are lost; the shard is then loaded again.
+    # Called once the records are committed; unlike replies, these never time out. Not called if the records are lost:
+    # the shard is then loaded again.
     then: list[Callable[[], None]] = field(default_factory=list)
 
     def reply(self, waiter: Pending[T | ErrorCode], answer: T | ErrorCode) -> None:
-        """Give `answer` to `waiter` once the records of this decision are committed."""
+        """Complete `waiter` with `answer` once the records are committed."""
         self.replies.append((waiter, answer))
 
 
@@ -62,11 +79,11 @@ class ShardLog(Protocol):
 
     @property
     def committed_offset(self) -> int:
-        """Everything below it survives."""
+        """All records below this offset are committed."""
 
     @property
     def stalled(self) -> bool:
-        """Nothing is committed for now: too few replicas are in sync."""
+        """Whether nothing can be committed at present, because too few replicas are in sync."""
 
     def append(self, batch: bytes) -> int:
         """Append one batch; returns its base offset. Raises KafkaError when the log cannot take it."""
@@ -82,7 +99,7 @@ class ShardLog(Protocol):
 
 
 class Shard(Protocol):
-    """What the runtime asks of a state machine."""
+    """The state machine that the runtime drives."""
 
     def load(self, batch: bytes) -> int:
         """Replay one stored batch; returns how many records it held. Never raises for bytes it cannot read."""
@@ -91,13 +108,13 @@ class Shard(Protocol):
         """Apply one record that was just appended."""
 
     def loaded(self, now: Moment) -> Decision:
-        """Everything stored was replayed: start timers."""
+        """Loading is complete: start the timers."""
 
     def next_deadline_ms(self) -> int | None:
         """When the next timer is due, on the monotonic clock."""
 
     def expire(self, now: Moment) -> Decision | None:
-        """Carry out one due timer; None when nothing is due."""
+        """Run one due timer; None if none is due."""
 
     def unload(self) -> list[Pending[Any]]:
-        """Give up; returns everyone who still waits."""
+        """The shard is being unloaded; return the waiting requests."""

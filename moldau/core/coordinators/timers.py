@@ -1,7 +1,7 @@
-"""Deadlines by key, for a pure state machine: nothing here knows what time it is.
+"""Deadlines by key, for a state machine that reads no clock.
 
-Moving a deadline on, which every heartbeat does, only writes a dictionary: the heap learns of it when the old
-deadline comes up. A deadline that moves closer gets a heap entry of its own.
+Postponing a deadline, which every heartbeat does, only writes to a dictionary; the heap is corrected when the old
+deadline reaches its top. An earlier deadline gets a new heap entry.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Timers(Generic[K]):
 
     def __init__(self) -> None:
         self._deadlines: dict[K, int] = {}
-        # The deadline of the heap entry that speaks for a key; other entries of that key are dead.
+        # The deadline of each key's valid heap entry; its other entries are stale.
         self._entries: dict[K, int] = {}
         self._heap: list[tuple[int, int, K]] = []
         self._count = 0
@@ -63,7 +63,7 @@ class Timers(Generic[K]):
         heapq.heappush(self._heap, (deadline_ms, self._count, key))
 
     def _settle(self) -> None:
-        """Bring a true deadline to the top of the heap."""
+        """Discard stale entries until a valid deadline is at the top of the heap."""
         while self._heap:
             at_ms, _, key = self._heap[0]
             if self._entries.get(key) != at_ms:

@@ -1,4 +1,4 @@
-"""Answers made out of others that may still be pending, and what they weigh meanwhile."""
+"""Combinators for results that may still be a `Pending`."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from moldau.core.base.pending import Pending
 T = TypeVar("T")
 U = TypeVar("U")
 
-WEIGHT_EACH = 400  # bytes of memory that one entry of a request and its piece of the answer take
+WEIGHT_EACH = 400  # bytes of memory for one entry of a request and its part of the response
 
 
 def mapped(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
-    """`change(answer)`, now or when the answer is there. Abandoning the result abandons the answer."""
+    """`change(answer)`, now or once it is complete. Abandoning the result abandons `answer`."""
     if not isinstance(answer, Pending):
         return change(answer)
     result: Pending[U] = Pending(answer.abandon)
@@ -24,7 +24,7 @@ def mapped(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
 
 
 def when_answered(answer: Any, then: Callable[[Any], None]) -> None:
-    """Call `then` with an answer, now or when it is there."""
+    """Call `then` with the result, now or once it is complete."""
     if isinstance(answer, Pending):
         answer.then(then)
     else:
@@ -32,7 +32,7 @@ def when_answered(answer: Any, then: Callable[[Any], None]) -> None:
 
 
 def gathered(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
-    """All answers in their order, now or when the last one is there. Abandoning the result abandons them all."""
+    """All results in order, now or once the last is complete. Abandoning the list abandons them all."""
     values: list[Any] = list(answers)
     waiting = [(index, answer) for index, answer in enumerate(values) if isinstance(answer, Pending)]
     if not waiting:
@@ -58,11 +58,7 @@ def gathered(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
 
 
 def weighed(answer: T | Pending[T], entries: int) -> T | Pending[T]:
-    """`answer`, which counts for a request of so many entries while it waits."""
+    """Charge a pending `answer` to the memory budget for a request with so many entries."""
     if isinstance(answer, Pending):
         answer.weight += WEIGHT_EACH * entries
     return answer
-
-
-# Its older name, for programs that use it.
-tell = when_answered

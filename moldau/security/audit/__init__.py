@@ -1,5 +1,4 @@
-"""Who came, who was refused, who changed what: written down so that a change of it shows.
+"""The tamper-evident audit log of logins, denials and administrative changes.
 
-Pure but for `files.py`, a thin shell over `core.base.files`. What of a request is written down is decided where
-requests are known: `moldau.core.server.auditing`.
+Pure, except for `files.py`. `moldau.core.server.auditing` decides what is logged about each request.
 """

@@ -1,11 +1,11 @@
-"""Lines that hold each other: each ends with a hash over itself and over the hash of the one before.
+"""The hash chain: each line ends with a hash of itself and of the previous line's hash.
 
     {"specversion":"1.0", ... ,"sequence":"00000000000000000042","chain":"SHA-256 in hex"}
 
     chain = SHA-256(chain of the line before + this line up to the comma before "chain")
 
-Who changes, removes, adds or moves a line has to make every line after it anew; where the last hash is known from
-elsewhere (the broker's log, a topic, a note), even that shows.
+Changing, removing, adding or moving a line requires rewriting every later line. Even that is detected if the last hash
+is known from elsewhere (the broker's log, a topic, a note).
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ import hashlib
 import re
 from typing import NamedTuple
 
-BEGINNING = "0" * 64  # the hash before the first line of all
+BEGINNING = "0" * 64  # the hash before the very first line
 DIGITS = 20
 
 _LINE = re.compile(rb'(?P<said>\{.*,"sequence":"(?P<sequence>[0-9]{20})"),"chain":"(?P<chain>[0-9a-f]{64})"\}')
 
 
 class Link(NamedTuple):
-    """A line as it stands. `said` is what the hash covers."""
+    """A parsed line. `said` is the part that the hash covers."""
 
     sequence: int
     said: bytes
     chain: str
 
     def holds(self, previous: str) -> bool:
-        """Whether the line is what was written after the one with the hash `previous`."""
+        """Whether this line is intact and follows the line with the hash `previous`."""
         return _hash(previous, self.said) == self.chain
 
 
@@ -40,7 +40,7 @@ def sealed(event: bytes, sequence: int, previous: str) -> tuple[bytes, str]:
 
 
 def read(line: bytes) -> Link | None:
-    """A line without its end; None for what is none of ours."""
+    """Parse a line without its newline; None if it is not an audit line."""
     match = _LINE.fullmatch(line)
     return None if match is None else Link(int(match["sequence"]), match["said"], match["chain"].decode())
 

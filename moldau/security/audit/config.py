@@ -16,7 +16,7 @@ DROP, REFUSE = "drop", "refuse"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditConfig:
-    """Where events go, and which there are."""
+    """Where audit events are written, and which ones."""
 
     directory: str = option(
         "moldau.audit.dir", "", doc="The directory of the audit log's files. If empty, none are written."

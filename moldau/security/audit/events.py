@@ -1,6 +1,6 @@
 """Events as CloudEvents 1.0 in JSON (https://github.com/cloudevents/spec), one object each.
 
-`sequence` and `chain` are extensions that come when an event is sealed (`chain.py`).
+`sequence` and `chain` are extensions that are added when an event is sealed (`chain.py`).
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ class Kind(Enum):
     AUTHORIZATION = "authorization"
     ADMINISTRATION = "administration"
     OPENED = "opened"  # a file begins
-    CLOSED = "closed"  # the broker stops in order
-    LOST = "lost"  # events that could not be kept
-    SUPPRESSED = "suppressed"  # refusals of one address beyond what is written one by one
+    CLOSED = "closed"  # the broker shut down cleanly
+    LOST = "lost"  # events were dropped
+    SUPPRESSED = "suppressed"  # denials and failed logins of one address over the rate limit
 
 
 class Maker:
-    """Makes the events of one run of a broker. `run`: random, so that ids are never given twice."""
+    """Creates the events of one run of a broker. `run` is random, so that ids are unique."""
 
     def __init__(self, cluster_id: str, node_id: int, run: str) -> None:
         self._source = f"/clusters/{cluster_id}/brokers/{node_id}"

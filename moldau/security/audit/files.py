@@ -1,4 +1,4 @@
-"""The audit log's files on a disk: a thin shell that does what `journal.py` says. Its calls may wait."""
+"""Writes the audit log's files, as `journal.py` lays them out. Its calls block."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class AuditFiles:
         self._handle = -1
 
     def end(self) -> End:
-        """How the newest file ends. Makes the directory. Raises OSError."""
+        """Create the directory, and return the end of the newest file. Raises OSError."""
         self._files.make_directory(self._directory)
         for name in reversed(self._names()):
             handle = self._files.open_read(self._path(name))
@@ -30,7 +30,7 @@ class AuditFiles:
                 self._files.close(handle)
             if b"\n" in tail or size > LINE_MAX:
                 return end_of(name, size, tail)
-            # It was begun and no more: its name comes again, and what there is of its first line goes.
+            # It has no complete line, so its name is reused and its partial first line overwritten.
         return End()
 
     def write(self, writes: Sequence[Write]) -> None:

@@ -1,10 +1,10 @@
-"""Which line stands in which file: sealing, numbering and rotation, without any I/O.
+"""The layout of the audit log: hashing, numbering and file rotation, without any I/O.
 
     audit-00000000000000000001.jsonl        named by the sequence of its first line
     audit-00000000000000048213.jsonl
 
-Each file begins with an event that names the hash before it, and how the file before ended. A start always begins a new
-file, so that what an earlier run wrote is never touched: a line that a crash left half written stays as it is.
+Each file begins with an event that records the previous hash and how the previous file ended. Every start begins a new
+file, so earlier data is never modified: a line torn by a crash stays as it is.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ LINE_MAX = 1 << 20  # no line is longer
 _NAME = re.compile(r"audit-([0-9]{20})\.jsonl")
 CLOSED = f'"type":"moldau.audit.{Kind.CLOSED.value}"'.encode()
 
-Opening = Callable[[Mapping[str, Any]], bytes]  # makes the event that a file begins with
+Opening = Callable[[Mapping[str, Any]], bytes]  # creates the first event of a file
 
 
 class End(NamedTuple):
-    """How a file ends. `torn`: bytes behind its last whole line; `closed`: its broker stopped in order."""
+    """The end of a file. `torn`: bytes after its last complete line; `closed`: the broker shut down cleanly."""
 
     sequence: int = 0
     chain: str = BEGINNING
@@ -33,7 +33,7 @@ class End(NamedTuple):
 
 
 class Write(NamedTuple):
-    """Lines that stand in one file from `position` on."""
+    """Lines to write to one file at `position`."""
 
     name: str
     position: int
@@ -56,7 +56,7 @@ def end_of(name: str, size: int, tail: bytes) -> End:
     whole, _, torn = tail.rpartition(b"\n")
     link = read(whole.rpartition(b"\n")[2])
     if link is None:
-        # Somebody wrote into it, or it has no whole line. Go on with numbers that no line of it can have.
+        # The file was modified, or has no complete line. Continue with sequence numbers that it cannot contain.
         return End((first_sequence(name) or 1) - 1 + size, BEGINNING, len(torn), False)
     return End(link.sequence, link.chain, len(torn), CLOSED in link.said)
 
@@ -74,7 +74,7 @@ class Journal:
         self.chain = before.chain
 
     def write(self, events: Sequence[bytes]) -> list[Write]:
-        """Seal events; where their lines stand."""
+        """Chain the events, and return the writes for their lines."""
         writes: list[Write] = []
         for event in events:
             if not self._name or self._position >= self._file_bytes_max:

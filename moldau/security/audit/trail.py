@@ -1,7 +1,7 @@
-"""Events on their way: what is taken in, and what waits to be written. Never blocks, never grows past its bound.
+"""The bounded queue of audit events that wait to be written. It never blocks.
 
-Half of the room is for refusals at most, one address has so many a minute, and the same denial is one event a minute:
-whoever is refused a thousand times a second neither pushes out the others' events nor fills the disk.
+Denials and failed logins may use at most half of it and are rate-limited per address, and identical denials are logged
+once a minute. So a flood of them neither displaces other events nor fills the disk.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from moldau.security.audit.config import ALL, DENIED, OFF, REFUSE, AuditConfig
 from moldau.security.audit.events import Kind, Maker, as_json
 
 MINUTE_MS = 60_000
-ADDRESSES_MAX = 10_000  # counted by themselves; those beyond share one count
-DENIALS_MAX = 2_000  # told from each other
+ADDRESSES_MAX = 10_000  # counted separately; further addresses share one counter
+DENIALS_MAX = 2_000  # distinct denials remembered per minute
 OTHERS = "others"
 
 
 class Trail:
-    """See the module. `wake` is called when there is something to write."""
+    """`wake` is called when there is something to write."""
 
     def __init__(self, config: AuditConfig, maker: Maker, clock: Clock, wake: Callable[[], None]) -> None:
         self._config = config
@@ -30,10 +30,10 @@ class Trail:
         self._wake = wake
         self._waiting: deque[bytes] = deque()
         self._refusals: dict[str, int] = {}  # in this minute, by address
-        self._untold: dict[str, int] = {}  # those of them that are no events
+        self._untold: dict[str, int] = {}  # those of them that were suppressed
         self._denials: set[int] = set()  # what was denied in this minute, by its hash
         self._minute_ends_ms = 0
-        self._lost = 0  # not told yet
+        self._lost = 0  # not yet reported in an event
         self.failing = False  # the last attempt to write failed
         self.waiting_bytes = 0
         self.events = 0
@@ -46,13 +46,13 @@ class Trail:
 
     @property
     def full(self) -> bool:
-        """Whether logins and administrative requests are to be refused, because nothing could tell of them."""
+        """Whether logins and administrative requests must be rejected, because they could not be logged."""
         if self._config.when_full != REFUSE:
             return False
         return self.failing or self.waiting_bytes >= self._config.queue_bytes_max // 2
 
     def authenticated(self, host: str, data: Mapping[str, Any], *, failed: bool) -> None:
-        """Somebody proved who he is, or could not."""
+        """Log a successful or failed login."""
         wanted = self._config.authentication
         if wanted != OFF and (failed or wanted == ALL):
             if failed:
@@ -61,7 +61,7 @@ class Trail:
                 self._add(Kind.AUTHENTICATION, data)
 
     def denied(self, host: str, data: Mapping[str, Any]) -> None:
-        """A request was denied something."""
+        """Log an authorization failure."""
         said = hash(as_json(data))
         if said in self._denials:
             self._leave_out(host)
@@ -71,7 +71,7 @@ class Trail:
         self._refused(Kind.AUTHORIZATION, host, data)
 
     def administered(self, data: Mapping[str, Any]) -> None:
-        """An administrative request was answered."""
+        """Log a completed administrative request."""
         self._add(Kind.ADMINISTRATION, data)
 
     def closed(self) -> None:
@@ -81,7 +81,7 @@ class Trail:
         self._add(Kind.CLOSED, {})
 
     def tick(self, now_ms: int) -> None:
-        """A minute may be over (by the monotonic clock): what was not written one by one is counted in one event."""
+        """Once a minute (monotonic), reset the rate limits and log the number of suppressed events."""
         if now_ms < self._minute_ends_ms:
             return
         self._minute_ends_ms = now_ms + MINUTE_MS
@@ -90,12 +90,12 @@ class Trail:
         self._tell_untold()
 
     def take(self, events_max: int) -> list[bytes]:
-        """The oldest events that wait; they count until `written`."""
+        """Take the oldest events. They count against the limit until `written`."""
         self._tell_lost()
         return [self._waiting.popleft() for _ in range(min(events_max, len(self._waiting)))]
 
     def written(self, events: list[bytes]) -> None:
-        """Events that were taken are safe."""
+        """These events are durable now."""
         self.waiting_bytes -= sum(map(len, events))
         self.events += len(events)
 

@@ -1,7 +1,7 @@
-"""Whether an audit log is what was written: every line against its hash, every file against the one before.
+"""Verifies an audit log: every line against its hash, and every file against the previous one.
 
-Shows a line that was changed, removed, added or moved, and a file that is missing in between. A tail that was cut off
-shows when the log went on after it, when its last hash is known from elsewhere, and else as a log that was not closed.
+It detects changed, removed, added and moved lines, and missing files in between. A truncated tail is detected if the
+log continued after it or its last hash is known from elsewhere; otherwise it looks like a log that was not closed.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Head(NamedTuple):
 
 @dataclass(slots=True)
 class Verdict:
-    """`problems` speak of tampering or damage; `remarks` do not."""
+    """`problems` indicate tampering or damage; `remarks` do not."""
 
     lines: int = 0
     first: int = 0
@@ -37,7 +37,7 @@ class Verdict:
 
 
 def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: Head | None = None) -> Verdict:
-    """Check files, oldest first, each as its name and its lines with their ends."""
+    """Verify files, oldest first, each given as its name and its lines with their newlines."""
     verdict = Verdict()
     found_known = known is None
     previous: Link | None = None
@@ -51,7 +51,7 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: Head | None = No
                 continue
             link = read(line[:-1])
             if link is None:
-                verdict.problems.append(f"{where} is no line of an audit log")
+                verdict.problems.append(f"{where} is not an audit log line")
                 continue
             verdict.problems += [f"{where} {problem}" for problem in _problems(link, previous, torn, first)]
             if first:
@@ -63,25 +63,25 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: Head | None = No
     if previous is not None:
         verdict.last = End(previous.sequence, previous.chain, torn, CLOSED in previous.said)
         if not verdict.last.closed:
-            verdict.remarks.append("the end is not closed: its broker runs or was killed, or lines were cut off")
+            verdict.remarks.append("the log is not closed: its broker is running or was killed, or it was truncated")
     if torn:
         verdict.remarks.append(f"the last line is half written ({torn} bytes), as after a crash")
     if known is not None and not found_known:
-        verdict.problems.append(f"line {known.sequence} with the hash {known.chain} is not there: lines were cut off")
+        verdict.problems.append(f"line {known.sequence} with the hash {known.chain} is missing: the log was truncated")
     return verdict
 
 
 def _problems(link: Link, previous: Link | None, torn: int, first: bool) -> Iterator[str]:
-    """What is wrong with a line behind `previous` and `torn` bytes of a half written one."""
+    """The problems of a line that follows `previous` and `torn` bytes of a partial line."""
     opening = _opening(link) if first else None
     if first and opening is None:
-        yield "does not begin a file as the broker does: lines before it are missing"
+        yield "is not the opening event of a file: lines before it are missing"
     if previous is None:
         if opening is not None and not link.holds(opening.chain):
             yield "was changed"
         return
     if opening is not None and opening.chain == BEGINNING:
-        yield "begins anew: its broker could not read the end of the file before, which was damaged"
+        yield "starts a new chain: its broker could not read the damaged end of the previous file"
     elif link.sequence > previous.sequence + 1:
         yield f"comes after line {previous.sequence}: {link.sequence - previous.sequence - 1} lines are missing"
     elif link.sequence <= previous.sequence:
@@ -89,7 +89,7 @@ def _problems(link: Link, previous: Link | None, torn: int, first: bool) -> Iter
     elif not link.holds(previous.chain):
         yield "was changed, or the line before it"
     if opening is not None and opening.torn != torn:
-        yield f"says that {opening.torn} bytes of a half written line stand before it; there are {torn}"
+        yield f"says that {opening.torn} bytes of a half written line precede it; there are {torn}"
 
 
 def _remarks(link: Link, previous: Link | None) -> Iterator[str]:
@@ -99,7 +99,7 @@ def _remarks(link: Link, previous: Link | None) -> Iterator[str]:
     if previous is None and link.sequence > 1:
         yield f"is line {link.sequence}: older files are not here"
     if previous is not None and not opening.closed:
-        yield f"follows a run that did not stop in order: killed, or lines after {previous.sequence} were cut off"
+        yield f"follows an unclean shutdown, or lines after {previous.sequence} were truncated"
 
 
 def _opening(link: Link) -> End | None:

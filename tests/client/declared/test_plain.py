@@ -49,7 +49,7 @@ def test_everything() -> None:
         ({"users": {"a": {"password": "secret"}}}, "a table of names"),
         ({"users": {"a": {"password": {"file": "a", "env": "b"}}}}, "one of file, env, generate"),
         ({"users": {"a": {"mechanisms": ["PLAIN"]}}}, "there are SCRAM-SHA-256"),
-        ({"acls": ["alice may read"]}, "an entry reads"),
+        ({"acls": ["alice may read"]}, "expected an ACL of the form"),
         ({"quotas": [{"producer_byte_rate": 1}]}, "whose quota"),
         ({"quotas": [{"user": "", "producer_byte_rate": 1}]}, "whose quota"),
         ({"quotas": [{"user": "a", "producer_byte_rate": "much"}]}, "no number"),

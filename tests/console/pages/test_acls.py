@@ -27,4 +27,4 @@ def test_what_is_no_entry(full: Full) -> None:
     assert full.web.post("/acls", {"preset": "producer", "principal": "carol", "name": ""}).status == 400
     assert full.web.post("/acls", {"principal": "", "name": "x"}).status == 400
     assert "there are read" not in full.web.get(f"{ASKED}sing").text
-    assert "sing is no operation" in full.web.get(f"{ASKED}sing").text
+    assert "sing is not a valid operation" in full.web.get(f"{ASKED}sing").text

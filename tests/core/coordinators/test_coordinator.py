@@ -8,10 +8,11 @@ import pytest
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.coordinator import GroupCoordinator, java_hash, partition_of_hash
+from moldau.core.coordinators.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.asks import ListedGroup
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.shard import java_hash, partition_of_hash
 from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
 from tests.support.groups import GROUP, Asked, Groups
 

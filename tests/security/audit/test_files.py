@@ -51,7 +51,7 @@ def test_a_crash_in_the_middle_of_a_line(seed: int) -> None:
     files.write(journal(files).write([EVENT]))
     found = verdict(disk)
     assert found.problems == []
-    assert any("did not stop in order" in remark for remark in found.remarks)
+    assert any("follows an unclean shutdown" in remark for remark in found.remarks)
 
 
 def test_a_write_that_failed_is_done_again() -> None:

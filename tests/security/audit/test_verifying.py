@@ -98,8 +98,8 @@ def test_a_tail_that_was_cut_off() -> None:
     log = written()
     end = check(log).last
     log[list(log)[-1]].pop()
-    assert "the end is not closed" in check(log).remarks[0]
-    assert "lines were cut off" in check(log, Head(end.sequence, end.chain)).problems[0]
+    assert "the log is not closed" in check(log).remarks[0]
+    assert "is missing: the log was truncated" in check(log, Head(end.sequence, end.chain)).problems[0]
 
 
 def test_half_a_line_at_the_end() -> None:

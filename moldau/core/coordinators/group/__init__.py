@@ -1,1 +1,1 @@
-"""Consumer groups of the classic protocol: membership and committed offsets, as a pure shard."""
+"""The group coordinator: classic and KIP-848 consumer groups, and their committed offsets."""

@@ -1,7 +1,7 @@
-"""What may be asked of a group and what it answers: plain values, free of protocol versions.
+"""Parameters and results of group operations, independent of protocol versions.
 
-A refusal is an `ErrorCode` in the place of the answer; only a join that must say more than a code carries its code
-in the answer. The wire messages are the handlers' business.
+A failed operation returns an `ErrorCode` instead of its result. Only `JoinResult` carries its own error code, because a
+failed join can also return a member id.
 """
 
 from __future__ import annotations
@@ -18,17 +18,16 @@ NO_MEMBER = ""
 NO_GENERATION = -1
 NO_OFFSET = -1
 NO_EPOCH = -1
-NO_RETENTION = -1
-# The kinds of groups, as ListGroups calls them.
+# Group types, as ListGroups names them.
 CLASSIC_TYPE = "classic"
 CONSUMER_TYPE = "consumer"
-# What is said of a group that is there, but of the other kind. No client ever sees this code for it.
+# Internal result for a group that exists but is of the other type. Handlers never send this code for it.
 OTHER_KIND = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Join:
-    """Enter a group, or enter its next generation. Protocols are (name, metadata) in order of preference."""
+    """A JoinGroup request. Protocols are (name, metadata), in order of preference."""
 
     group_id: str
     member_id: str
@@ -39,9 +38,9 @@ class Join:
     protocols: tuple[tuple[str, bytes], ...]
     session_timeout_ms: int
     rebalance_timeout_ms: int
-    # JoinGroup v4 and newer come twice: the first time for a member id.
+    # From JoinGroup v4 on, a new member first gets MEMBER_ID_REQUIRED and joins again with the id.
     needs_member_id: bool
-    # JoinGroup v9 and newer can be told that the leader need not assign anew.
+    # From JoinGroup v9 on, the response can tell the leader to skip the assignment.
     knows_skip_assignment: bool
 
 
@@ -55,7 +54,7 @@ class JoinedMember(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinAnswer:
-    """A generation, or a refusal that names a member id. `members` is for the leader only."""
+    """The new generation, or an error with a member id. Only the leader gets `members`."""
 
     error: ErrorCode = ErrorCode.NONE
     member_id: str = NO_MEMBER
@@ -69,7 +68,7 @@ class JoinAnswer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sync:
-    """Ask for one's assignment; the leader brings everybody's, by member id."""
+    """A SyncGroup request. The leader's contains all assignments, by member id."""
 
     group_id: str
     member_id: str
@@ -81,30 +80,26 @@ class Sync:
 
 
 class SyncAnswer(NamedTuple):
-    """An assignment."""
-
     protocol_type: str | None
     protocol: str | None
     assignment: bytes
 
 
 class Leaver(NamedTuple):
-    """Who leaves: by member id, or by instance id with an empty member id (an administrator does that)."""
+    """Identified by member id, or by instance id and an empty member id (removal by an admin client)."""
 
     member_id: str
     instance_id: str | None
 
 
 class Left(NamedTuple):
-    """How one of them left."""
-
     member_id: str
     instance_id: str | None
     error: ErrorCode
 
 
 class CommittedOffset(NamedTuple):
-    """One position to commit. `topic_id` is all zeros where it is not known."""
+    """One offset to commit. `topic_id` is all zeros if unknown."""
 
     topic: str
     topic_id: bytes
@@ -116,7 +111,7 @@ class CommittedOffset(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Commit:
-    """Store positions. `retention_ms` is -1 for the broker's own retention."""
+    """An OffsetCommit or TxnOffsetCommit request. A `retention_ms` of -1 means the broker's retention."""
 
     group_id: str
     member_id: str
@@ -124,14 +119,14 @@ class Commit:
     generation: int
     retention_ms: int
     offsets: list[CommittedOffset]
-    # OffsetCommit v9 and newer may be told that the group does not exist, and know of member epochs.
+    # OffsetCommit v9 and later support GROUP_ID_NOT_FOUND and member epochs.
     knows_group_id_not_found: bool
-    # With a transaction, who names no member may commit to a group that is in use, and a member during a rebalance.
+    # A transactional commit is also allowed without a member id, and during a rebalance.
     transactional: bool = False
 
 
 class Reader(NamedTuple):
-    """Who reads positions. Members of KIP-848 groups may say who they are, and are then held to it."""
+    """The sender of an OffsetFetch. A member id and epoch (KIP-848) are validated if given."""
 
     group_id: str
     member_id: str | None = None
@@ -139,7 +134,7 @@ class Reader(NamedTuple):
 
 
 class WantedOffsets(NamedTuple):
-    """The partitions of one topic whose positions are asked for."""
+    """The partitions of one topic in an OffsetFetch request."""
 
     topic: str
     topic_id: bytes
@@ -147,7 +142,7 @@ class WantedOffsets(NamedTuple):
 
 
 class FetchedOffset(NamedTuple):
-    """A position as it is answered; offset -1 where there is none."""
+    """One partition in an OffsetFetch response; the offset is -1 if none was committed."""
 
     partition: int
     offset: int = NO_OFFSET
@@ -157,16 +152,12 @@ class FetchedOffset(NamedTuple):
 
 
 class FetchedTopic(NamedTuple):
-    """The positions of one topic."""
-
     topic: str
     topic_id: bytes = ZERO_UUID
     partitions: tuple[FetchedOffset, ...] = ()
 
 
 class DescribedMember(NamedTuple):
-    """A member as an administrator sees it."""
-
     member_id: str
     instance_id: str | None
     client_id: str
@@ -176,8 +167,6 @@ class DescribedMember(NamedTuple):
 
 
 class DescribedGroup(NamedTuple):
-    """A group as an administrator sees it."""
-
     group_id: str
     state: GroupState
     protocol_type: str
@@ -186,8 +175,6 @@ class DescribedGroup(NamedTuple):
 
 
 class ListedGroup(NamedTuple):
-    """A group in a list."""
-
     group_id: str
     protocol_type: str
     state: GroupState | ConsumerGroupState

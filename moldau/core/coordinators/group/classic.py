@@ -1,13 +1,10 @@
-"""The state machine of one classic group: how its generations come about.
+"""The state machine of one classic group: joins, rebalances, syncs and sessions.
 
-Two kinds of state live here. What is in the log (the last generation: its members and their assignments) changes
-in `restore`, which replays a group metadata record, live and at recovery. What never reaches the log (who waits for
-which answer, member ids handed out but not yet used, a rebalance in progress) changes where requests and timers are
-decided, and is gone when the shard is unloaded.
+It holds two kinds of state. Persistent state (the last generation's members and assignments) changes only in `restore`,
+which replays a group metadata record, live and at recovery. Transient state (waiting requests, pending member ids, a
+rebalance in progress) changes when requests and timers are handled, and is lost when the shard is unloaded.
 
-    join ... join -> (all there, or time is up) -> new generation -> sync by the leader -> record -> Stable
-
-What never lives here: offsets, bytes of records, protocol versions, clocks.
+    join ... join -> (all joined, or timeout) -> new generation -> sync by the leader -> record -> Stable
 """
 
 from __future__ import annotations
@@ -43,21 +40,21 @@ _NONE = ErrorCode.NONE
 
 
 class TimerKind(IntEnum):
-    """What may come due in a group, or, for offsets, in its shard."""
+    """The timers of a group, and the shard's timer for offset expiry."""
 
     SESSION = 0
     JOIN = 1
     SYNC = 2
     OFFSETS = 3
-    REVOKE = 4  # a member of a KIP-848 group has to give up partitions
+    REVOKE = 4  # deadline for a KIP-848 member to revoke partitions
 
 
-# Kind, group id, member id (empty where the timer is the group's).
+# Kind, group id, member id (empty for a timer of the whole group).
 TimerKey = tuple[TimerKind, str, str]
 
 
 class ClassicGroup:
-    """One group. Requests and timers add records and replies to the `Decision` they are given."""
+    """One group. Requests and timers add records and replies to the `CoordinatorResult` that they are given."""
 
     __slots__ = (
         "_config",
@@ -89,7 +86,7 @@ class ClassicGroup:
         self.members = Membership()
         # What the members of the last generation sent with its protocol; None before there was any.
         self.generation_metadata: tuple[bytes, ...] | None = None
-        # The rebalance of an empty group: it waits a while for more members, and a while longer if some came.
+        # The first rebalance of an empty group waits for more members, and extends the wait if some joined.
         self._is_first_rebalance = False
         self._joined_during_delay = False
         self._delay_ms = 0
@@ -100,71 +97,71 @@ class ClassicGroup:
 
     # Joining
 
-    def join(self, ask: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
-        """A member enters. Group id and session timeout were checked before."""
-        if not self._has_room(ask.member_id):
-            self._remove(ask.member_id, out)
+    def join(self, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+        """Handle a join. The group id and session timeout are already validated."""
+        if not self._has_room(request.member_id):
+            self._remove(request.member_id, out)
             out.reply(waiter, JoinAnswer(error=ErrorCode.GROUP_MAX_SIZE_REACHED))
             self._maybe_complete_join(now, out)
-        elif not self._supports(ask):
-            out.reply(waiter, JoinAnswer(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=ask.member_id))
-        elif ask.member_id == NO_MEMBER:
-            self._join_new(ask, waiter, now, out)
+        elif not self._supports(request):
+            out.reply(waiter, JoinAnswer(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=request.member_id))
+        elif request.member_id == NO_MEMBER:
+            self._join_new(request, waiter, now, out)
         else:
-            self._join_known(ask, waiter, now, out)
+            self._join_known(request, waiter, now, out)
 
-    def _join_new(self, ask: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
-        if ask.instance_id is not None:
-            member_id = f"{ask.instance_id}-{self._new_uuid()}"
-            known_as = self.members.instances.get(ask.instance_id)
+    def _join_new(self, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+        if request.instance_id is not None:
+            member_id = f"{request.instance_id}-{self._new_uuid()}"
+            known_as = self.members.instances.get(request.instance_id)
             if known_as is None:
-                self._add(member_id, ask, waiter, now, out)
+                self._add(member_id, request, waiter, now, out)
             else:
-                self._replace_static(self.members.by_id[known_as], member_id, ask, waiter, now, out)
+                self._replace_static(self.members.by_id[known_as], member_id, request, waiter, now, out)
             return
-        member_id = f"{ask.client_id}-{self._new_uuid()}"
-        if not ask.needs_member_id:
-            self._add(member_id, ask, waiter, now, out)
+        member_id = f"{request.client_id}-{self._new_uuid()}"
+        if not request.needs_member_id:
+            self._add(member_id, request, waiter, now, out)
             return
         self.members.pending.add(member_id)
-        self._timers.set(self._session(member_id), now.monotonic_ms + ask.session_timeout_ms)
+        self._timers.set(self._session(member_id), now.monotonic_ms + request.session_timeout_ms)
         out.reply(waiter, JoinAnswer(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id))
 
-    def _join_known(self, ask: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
-        if ask.member_id in self.members.pending:
-            if ask.instance_id is None:
-                self._add(ask.member_id, ask, waiter, now, out)
+    def _join_known(self, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+        if request.member_id in self.members.pending:
+            if request.instance_id is None:
+                self._add(request.member_id, request, waiter, now, out)
             else:
-                # Ids are handed out to dynamic members only: this client mixes up two roles.
+                # Only dynamic members get pending ids: this client mixes static and dynamic membership.
                 out.reply(waiter, ErrorCode.UNKNOWN_SERVER_ERROR)
             return
-        error = self.members.check(ask.member_id, ask.instance_id)
+        error = self.members.check(request.member_id, request.instance_id)
         if error is not _NONE:
-            out.reply(waiter, JoinAnswer(error=error, member_id=ask.member_id))
+            out.reply(waiter, JoinAnswer(error=error, member_id=request.member_id))
             return
-        member = self.members.by_id[ask.member_id]
-        # Asking again with nothing new gets the present generation again: the first answer may have been lost. A
-        # stable group's leader always starts a rebalance, as that is how it reports what only it sees (new partitions).
-        is_leader = ask.member_id == self.members.leader
-        unchanged = member.protocols == ask.protocols
+        member = self.members.by_id[request.member_id]
+        # An unchanged rejoin gets the current generation again: the first response may have been lost. The leader of a
+        # stable group always starts a rebalance: that is how it reports changes that only it sees (new partitions).
+        is_leader = request.member_id == self.members.leader
+        unchanged = member.protocols == request.protocols
         if unchanged and (self.state is _COMPLETING or (self.state is _STABLE and not is_leader)):
             out.reply(waiter, self.joined(member.member_id, with_members=is_leader))
             return
-        self.members.update(member, ask)
+        self.members.update(member, request)
         self.members.wait_join(member, waiter, out)
         self._rebalance(now, out)
 
-    def _add(self, member_id: str, ask: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def _add(self, member_id: str, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
         if not self.members:
-            self.protocol_type = ask.protocol_type
+            self.protocol_type = request.protocol_type
         member = Member(
             member_id=member_id,
-            instance_id=ask.instance_id,
-            client_id=ask.client_id,
-            client_host=ask.client_host,
-            rebalance_timeout_ms=ask.rebalance_timeout_ms,
-            session_timeout_ms=ask.session_timeout_ms,
-            protocols=ask.protocols,
+            instance_id=request.instance_id,
+            client_id=request.client_id,
+            client_host=request.client_host,
+            rebalance_timeout_ms=request.rebalance_timeout_ms,
+            session_timeout_ms=request.session_timeout_ms,
+            protocols=request.protocols,
             is_new=True,
         )
         self.members.put(member)
@@ -175,35 +172,35 @@ class ClassicGroup:
         self._rebalance(now, out)
 
     def _replace_static(
-        self, member: Member, new_id: str, ask: Join, waiter: Waiter, now: Moment, out: Decision
+        self, member: Member, new_id: str, request: Join, waiter: Waiter, now: Moment, out: Decision
     ) -> None:
-        """An instance came back without its member id: it gets a new one, and whoever still uses the old is fenced."""
+        """A static member rejoined without its member id: give it a new id and fence the old one."""
         old_id, leader_before = member.member_id, self.members.leader
         self.members.answer_join(member, JoinAnswer(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
         self.members.answer_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
         self._timers.cancel(self._session(old_id))
         self.members.rename(member, new_id)
-        self.members.update(member, ask)
+        self.members.update(member, request)
         member.is_new = False
         self._touch(member, now)
         if self.state is _STABLE and self.members.choose_protocol() == self.protocol:
-            self._take_over(member, leader_before, ask, waiter, now, out)
+            self._take_over(member, leader_before, request, waiter, now, out)
             return
         self.members.wait_join(member, waiter, out)
-        # While completing, the leader may already assign partitions to the old id; only another round puts that right.
+        # In CompletingRebalance the leader may already be assigning to the old id, so another rebalance is needed.
         self._rebalance(now, out)
 
     def _take_over(
-        self, member: Member, leader_before: str | None, ask: Join, waiter: Waiter, now: Moment, out: Decision
+        self, member: Member, leader_before: str | None, request: Join, waiter: Waiter, now: Moment, out: Decision
     ) -> None:
         """The new id of a static member takes over the old one's assignment, without a rebalance."""
         assignments = {each.member_id: each.assignment for each in self.members}
         out.records.append(self._stable_record(assignments, now))
         is_leader = member.member_id == self.members.leader
-        if ask.knows_skip_assignment:
+        if request.knows_skip_assignment:
             answer = self.joined(member.member_id, with_members=is_leader, skip_assignment=is_leader)
         else:
-            # A client that cannot be told to skip the assignment must not think that it leads: it is told the old id.
+            # A client that cannot skip the assignment must not think that it leads, so it gets the old leader id.
             answer = self.joined(member.member_id, with_members=False, leader=leader_before)
         out.reply(waiter, answer)
 
@@ -211,16 +208,16 @@ class ClassicGroup:
         if self.state is _EMPTY:
             return True
         if self.state is _PREPARING:
-            # Counting who waits lets a group that is over its limit shrink: the last to come back are turned away.
+            # Counting only waiting members lets an oversized group shrink: the last to rejoin are rejected.
             member = self.members.by_id.get(member_id)
             is_counted = member is not None and member.waiting_join is not None
             return is_counted or self.members.waiting_joins < self._config.max_size
         return member_id in self.members.by_id or len(self.members) < self._config.max_size
 
-    def _supports(self, ask: Join) -> bool:
+    def _supports(self, request: Join) -> bool:
         if self.state is _EMPTY:
-            return bool(ask.protocol_type) and bool(ask.protocols)
-        return ask.protocol_type == self.protocol_type and self.members.has_common_protocol(ask.protocols)
+            return bool(request.protocol_type) and bool(request.protocols)
+        return request.protocol_type == self.protocol_type and self.members.has_common_protocol(request.protocols)
 
     # Rebalancing
 
@@ -250,7 +247,7 @@ class ClassicGroup:
             else:
                 self._timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + self._delay_ms)
         elif self.members.all_joined() or not self.members:
-            self._complete_join(now, out)  # without members nobody is waited for, handed-out ids or not
+            self._complete_join(now, out)  # an empty group does not wait for pending member ids
         else:
             self._wait_for_members(now)
 
@@ -262,7 +259,7 @@ class ClassicGroup:
             self._complete_join(now, out)
 
     def join_time_is_up(self, now: Moment, out: Decision) -> None:
-        """The wait for members is over: begin the generation with those who are there."""
+        """The rebalance timeout or initial delay expired: start the generation with the members that have joined."""
         if self.state is not _PREPARING:
             return
         if self._is_first_rebalance and self._joined_during_delay and self._delay_left_ms > 0:
@@ -275,7 +272,7 @@ class ClassicGroup:
             self._complete_join(now, out)
 
     def _complete_join(self, now: Moment, out: Decision) -> None:
-        """Begin the next generation with everyone who waits; static members may be absent until their session ends."""
+        """Start the next generation with all waiting members. Absent static members stay until their session ends."""
         self._timers.cancel(self._timer(TimerKind.JOIN))
         for member in [each for each in self.members if each.waiting_join is None and not each.is_static]:
             self._remove(member.member_id, out)
@@ -285,7 +282,7 @@ class ClassicGroup:
             return
         self._is_first_rebalance = False
         if not self.members.elect_leader():
-            self._wait_for_members(now)  # only static members, none of them back: their sessions will decide
+            self._wait_for_members(now)  # only static members, and none has rejoined: wait for them or their sessions
             return
         self.generation += 1
         self.protocol = self.members.choose_protocol()
@@ -301,37 +298,37 @@ class ClassicGroup:
 
     # Syncing
 
-    def sync(self, ask: Sync, waiter: Waiter, now: Moment, out: Decision) -> None:
-        """A member asks for its assignment; the leader's request brings all of them."""
-        error = self._check_sync(ask)
+    def sync(self, request: Sync, waiter: Waiter, now: Moment, out: Decision) -> None:
+        """Handle a sync. The leader's request contains all assignments."""
+        error = self._check_sync(request)
         if error is not _NONE:
             out.reply(waiter, error)
             return
-        self.members.unsynced.discard(ask.member_id)
+        self.members.unsynced.discard(request.member_id)
         if not self.members.unsynced:
             self._timers.cancel(self._timer(TimerKind.SYNC))
-        member = self.members.by_id[ask.member_id]
+        member = self.members.by_id[request.member_id]
         if self.state is _STABLE:
-            out.after_commit = True  # the assignment may still be on its way to the disk
+            out.after_commit = True  # the assignment may not be committed yet
             out.reply(waiter, self._synced(member.assignment))
             return
         self.members.wait_sync(member, waiter, out)
-        if ask.member_id != self.members.leader:
+        if request.member_id != self.members.leader:
             return
         check_move(self.group_id, self.state, _STABLE)
-        assignments = {member_id: ask.assignments.get(member_id, b"") for member_id in self.members.by_id}
+        assignments = {member_id: request.assignments.get(member_id, b"") for member_id in self.members.by_id}
         out.records.append(self._stable_record(assignments, now))
         for each in self.members:
             if self.members.answer_sync(each, self._synced(assignments[each.member_id]), out):
                 self._touch(each, now)
 
-    def _check_sync(self, ask: Sync) -> ErrorCode:
-        error = self.members.check(ask.member_id, ask.instance_id)
+    def _check_sync(self, request: Sync) -> ErrorCode:
+        error = self.members.check(request.member_id, request.instance_id)
         if error is not _NONE:
             return error
-        if ask.generation != self.generation:
+        if request.generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
-        if _differs(ask.protocol_type, self.protocol_type) or _differs(ask.protocol, self.protocol):
+        if _differs(request.protocol_type, self.protocol_type) or _differs(request.protocol, self.protocol):
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
@@ -343,10 +340,9 @@ class ClassicGroup:
             self._remove(member_id, out)
         self._prepare_rebalance(now, out)
 
-    # Staying and leaving
+    # Heartbeats and leaving
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: Moment) -> ErrorCode:
-        """A member is alive."""
         error = self.members.check(member_id, instance_id)
         if error is not _NONE:
             return error
@@ -356,7 +352,7 @@ class ClassicGroup:
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
     def leave(self, leavers: Iterable[Leaver], now: Moment, out: Decision) -> list[Left]:
-        """Members go at their own wish, or at an administrator's."""
+        """Remove members, at their own request or an admin client's."""
         answers = [Left(who.member_id, who.instance_id, self._leave_one(who, out)) for who in leavers]
         if any(answer.error is _NONE for answer in answers) and self.state is not _EMPTY:
             self._rebalance(now, out)
@@ -377,7 +373,7 @@ class ClassicGroup:
         return _NONE
 
     def session_is_over(self, member_id: str, now: Moment, out: Decision) -> None:
-        """No heartbeat came in time."""
+        """Remove a member whose session expired."""
         member = self.members.by_id.get(member_id)
         if member is None:
             self.members.pending.discard(member_id)
@@ -387,7 +383,7 @@ class ClassicGroup:
             self._rebalance(now, out)
 
     def _remove(self, member_id: str, out: Decision) -> None:
-        """A member, or one who was about to be, is gone. What it waited for is refused: if it lives, it joins anew."""
+        """Remove a member or pending member id. Its waiting requests fail, so a live member rejoins."""
         self._timers.cancel(self._session(member_id))
         member = self.members.by_id.get(member_id)
         if member is not None:
@@ -400,9 +396,9 @@ class ClassicGroup:
     def check_commit(
         self, member_id: str, instance_id: str | None, generation: int, *, transactional: bool = False
     ) -> ErrorCode:
-        """Whether offsets may be committed: by members of this generation, or by anyone while nobody is here.
+        """Validate an offset commit: allowed for members of this generation, or for anyone if the group is empty.
 
-        With a transaction also during a rebalance.
+        A transactional commit is also allowed during a rebalance.
         """
         if generation < 0 and self.state is _EMPTY:
             return _NONE
@@ -424,7 +420,7 @@ class ClassicGroup:
     # The log
 
     def created(self, now: Moment) -> StoredRecord:
-        """The record that makes this group exist before anybody is in it."""
+        """The record that creates this group, still empty."""
         return records.group_metadata(self.group_id, stored_form.empty(self.protocol_type, 0, now.wall_ms))
 
     def _empty_record(self, now: Moment) -> StoredRecord:
@@ -447,34 +443,32 @@ class ClassicGroup:
         self._note_metadata()
         self.state_since_ms = value.current_state_timestamp
         self._is_first_rebalance = False
-        # No check of the table here: at recovery, what lay between two records was never recorded.
+        # The transition table does not apply: the states between two records are never recorded.
         self.state = _STABLE if value.members else _EMPTY
         assert self.state in RECORDED
         if value.members and value.leader is None:
-            self.state = (
-                _PREPARING  # it was a KIP-848 group until now: its members join as its first classic generation
-            )
+            self.state = _PREPARING  # downgraded from KIP-848: its members have to join a classic generation
 
     def loaded(self, now: Moment, out: Decision) -> None:
-        """Everything stored was replayed: each member has a whole session to show that it lives."""
+        """Loading is complete: give each member a full session."""
         for member in self.members:
             self._touch(member, now)
         if self.state is _PREPARING:
             self._wait_for_members(now)
         elif len(self.members) > self._config.max_size:
-            self._prepare_rebalance(now, out)  # the limit was lowered: those who come back last will be turned away
+            self._prepare_rebalance(now, out)  # the limit was lowered: the last to rejoin will be rejected
 
     def unload(self) -> list[Waiter]:
-        """The shard goes away; returns those who wait."""
+        """The shard is being unloaded; return the waiting requests."""
         self._move(GroupState.DEAD)
         return self.members.waiters()
 
-    # Parts
+    # Helpers
 
     def joined(
         self, member_id: str, *, with_members: bool, skip_assignment: bool = False, leader: str | None = None
     ) -> JoinAnswer:
-        """The present generation, as an answer to `member_id`; `leader` names another than the true one."""
+        """The current generation as a result for `member_id`. `leader` overrides the real leader."""
         members: tuple[JoinedMember, ...] = ()
         if with_members:
             members = tuple(

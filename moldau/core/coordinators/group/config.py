@@ -11,8 +11,8 @@ from moldau.core.coordinators.group.assignors.available import ASSIGNORS
 OFFSETS_TOPIC = "__consumer_offsets"
 MS_PER_MINUTE = 60_000
 
-# A member that has never been answered cannot send heartbeats yet, so its session timeout does not count; without
-# any limit, clients that come and go during a long rebalance would pile up. Kafka's constant; it has no option.
+# A new member cannot send heartbeats before its first join response, so its session timeout does not apply. Without a
+# limit, clients that come and go during a long rebalance would pile up. A constant in Kafka too.
 NEW_MEMBER_JOIN_TIMEOUT_MS = 5 * MS_PER_MINUTE
 
 
@@ -27,8 +27,6 @@ def _migration_policy(text: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupConfig:
-    """How groups behave."""
-
     initial_rebalance_delay_ms: int = option(
         "group.initial.rebalance.delay.ms",
         3000,
@@ -146,14 +144,14 @@ class GroupConfig:
         "longer subscribes to the topic: after the last commit.",
     )
     offsets_retention_check_interval_ms: int = option(
-        "offsets.retention.check.interval.ms", 600_000, at_least=1, doc="How often expired offsets are searched."
+        "offsets.retention.check.interval.ms", 600_000, at_least=1, doc="How often to look for expired offsets."
     )
     offset_metadata_max_bytes: int = option(
         "offset.metadata.max.bytes",
         4096,
         at_least=0,
         at_most=INT_MAX,
-        doc="The maximum length of the text that is committed with an offset.",
+        doc="The maximum length of the metadata that is committed with an offset.",
     )
     offset_commit_timeout_ms: int = option(
         "offsets.commit.timeout.ms",
@@ -201,7 +199,7 @@ class GroupConfig:
     )
 
     def limits(self) -> dict[str, int]:
-        """What bounds the settings of a single group, by key."""
+        """The broker's bounds for per-group settings, by key."""
         return {
             row.key: getattr(self, row.field)
             for row in table(type(self)).values()
@@ -209,7 +207,7 @@ class GroupConfig:
         }
 
     def check(self) -> None:
-        """Raises ConfigError for settings that cannot be together."""
+        """Raise ConfigError for settings that contradict each other."""
         if not self.consumer_assignors:
             raise ConfigError("group.consumer.assignors must name an assignor")
         for name in ("session.timeout", "heartbeat.interval", "assignment.interval"):
@@ -237,7 +235,7 @@ class GroupConfig:
         return self.offsets_retention_minutes * MS_PER_MINUTE
 
     def offsets_topic_configs(self) -> dict[str, str]:
-        """The topic configs to make `__consumer_offsets` with."""
+        """The topic configs for creating `__consumer_offsets`."""
         return {
             "cleanup.policy": "compact",
             "compression.type": "producer",

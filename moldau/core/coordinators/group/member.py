@@ -1,4 +1,4 @@
-"""One member of a classic group: what it said of itself, what it was assigned, what it waits for."""
+"""One member of a classic group: its metadata, its assignment and its waiting requests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Waiter = Pending[Any]
 
 @dataclass(slots=True, kw_only=True)
 class Member:
-    """Everything up to `assignment` is in the log once the group is stable; the rest is lost with the shard."""
+    """The fields up to `assignment` are persisted once the group is stable; the rest is transient."""
 
     member_id: str
     instance_id: str | None
@@ -24,7 +24,7 @@ class Member:
     session_timeout_ms: int
     protocols: Protocols
     assignment: bytes = b""
-    # Joined, but never yet told so.
+    # Has joined, but has not yet received a join response.
     is_new: bool = False
     waiting_join: Waiter | None = None
     waiting_sync: Waiter | None = None
@@ -35,7 +35,7 @@ class Member:
 
     @property
     def keeps_session(self) -> bool:
-        """Whether the session goes on without heartbeats: a member that waits for our answer sends none."""
+        """Whether the session continues without heartbeats: a member that waits for a response sends none."""
         return not self.is_new and (self.waiting_join is not None or self.waiting_sync is not None)
 
     def metadata(self, protocol: str | None) -> bytes:
@@ -46,7 +46,7 @@ class Member:
         return b""
 
     def vote(self, candidates: Container[str]) -> str | None:
-        """The protocol this member likes best among the candidates."""
+        """This member's preferred protocol among the candidates."""
         for name, _ in self.protocols:
             if name in candidates:
                 return name

@@ -1,7 +1,4 @@
-"""The members of one classic group: who they are, what they offer, who waits. Pure bookkeeping.
-
-What never lives here: states, generations, timers, the log; `classic.py` decides, this counts.
-"""
+"""The members of one classic group: their ids, protocols and waiting requests. Bookkeeping only."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from moldau.core.coordinators.shard import Decision
 
 
 class Membership:
-    """Members by id. Invariant: some protocol is offered by all of them, because joins without one are refused."""
+    """Members by id. Invariant: all members share a protocol, because a join without one is rejected."""
 
     __slots__ = ("_support", "by_id", "instances", "leader", "pending", "unsynced", "waiting_joins")
 
@@ -22,7 +19,7 @@ class Membership:
         self.by_id: dict[str, Member] = {}
         self.instances: dict[str, str] = {}  # instance id -> member id
         self.leader: str | None = None
-        self.pending: set[str] = set()  # member ids handed out (MEMBER_ID_REQUIRED) whose owners have not joined yet
+        self.pending: set[str] = set()  # ids sent with MEMBER_ID_REQUIRED whose members have not joined yet
         self.unsynced: set[str] = set()  # members of this generation that have not asked for their assignment
         self.waiting_joins = 0
         self._support: dict[str, int] = {}  # protocol name -> members that offer it
@@ -46,7 +43,7 @@ class Membership:
         self._add_support(member.protocols)
 
     def take(self, member_id: str) -> Member | None:
-        """Take out a member, or an id that was only handed out; the next member leads."""
+        """Remove a member or a pending id. If it was the leader, the next member leads."""
         self.pending.discard(member_id)
         self.unsynced.discard(member_id)
         member = self.by_id.pop(member_id, None)
@@ -62,7 +59,7 @@ class Membership:
         return member
 
     def rename(self, member: Member, member_id: str) -> None:
-        """Give a member another id, in its old place as leader and as one who has not synced."""
+        """Change a member's id, keeping its leadership and sync status."""
         old_id = member.member_id
         was_unsynced, was_leader = old_id in self.unsynced, self.leader == old_id
         self.take(old_id)
@@ -73,20 +70,20 @@ class Membership:
         if was_leader:
             self.leader = member_id
 
-    def update(self, member: Member, ask: Join) -> None:
-        """A member says again what it offers and how long it may be silent."""
-        self.offer(member, ask.protocols)
-        member.rebalance_timeout_ms = ask.rebalance_timeout_ms
-        member.session_timeout_ms = ask.session_timeout_ms
+    def update(self, member: Member, request: Join) -> None:
+        """Take over the protocols and timeouts of a rejoining member."""
+        self.offer(member, request.protocols)
+        member.rebalance_timeout_ms = request.rebalance_timeout_ms
+        member.session_timeout_ms = request.session_timeout_ms
 
     def offer(self, member: Member, protocols: Protocols) -> None:
-        """Replace what a member offers."""
+        """Replace a member's protocols."""
         self._drop_support(member.protocols)
         member.protocols = protocols
         self._add_support(protocols)
 
     def check(self, member_id: str, instance_id: str | None) -> ErrorCode:
-        """Whether a request comes from a member, and from the instance's present owner."""
+        """Check that the sender is a member and the current owner of its instance id."""
         if instance_id is not None:
             known_as = self.instances.get(instance_id)
             if known_as is None:
@@ -96,15 +93,15 @@ class Membership:
         return ErrorCode.NONE if member_id in self.by_id else ErrorCode.UNKNOWN_MEMBER_ID
 
     def all_joined(self) -> bool:
-        """Whether everyone waits for the next generation, and no handed-out id is still to come."""
+        """Whether all members have rejoined and no member id is pending."""
         return self.waiting_joins == len(self.by_id) and not self.pending
 
     def rebalance_timeout_ms(self) -> int:
-        """The longest that any member may take to come back."""
+        """The longest rebalance timeout of any member."""
         return max((member.rebalance_timeout_ms for member in self), default=0)
 
     def elect_leader(self) -> bool:
-        """Keep the leader if it is back, else take the first who is. False when nobody is."""
+        """Keep the leader if it has rejoined, else pick the first member that has. False if none has."""
         leader = self.by_id.get(self.leader) if self.leader is not None else None
         if leader is not None and leader.waiting_join is not None:
             return True
@@ -119,7 +116,7 @@ class Membership:
         return any(self._support.get(name, 0) == len(self.by_id) for name, _ in protocols)
 
     def choose_protocol(self) -> str | None:
-        """The protocol most members like best among those that all of them offer; the first in case of a draw."""
+        """The common protocol with the most votes; the first one in a tie."""
         candidates = {name for name, members in self._support.items() if members == len(self.by_id)}
         votes: dict[str, int] = {}
         for member in self:
@@ -129,26 +126,26 @@ class Membership:
         return max(votes, key=lambda name: votes[name]) if votes else None
 
     def wait_join(self, member: Member, waiter: Waiter, out: Decision) -> None:
-        """Remember who waits for the next generation."""
-        # A client that asks again gave its first request up; a connection that still has it open is let go.
+        """Park a join until the next generation starts."""
+        # A client that joins again has abandoned its first request; complete it to unblock that connection.
         self.answer_join(member, JoinAnswer(error=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member.member_id), out)
         member.waiting_join = waiter
         self.waiting_joins += 1
 
     def answer_join(self, member: Member, answer: JoinAnswer, out: Decision) -> None:
-        """Answer the join that waits, if one does."""
+        """Complete the member's waiting join, if any."""
         if member.waiting_join is not None:
             out.reply(member.waiting_join, answer)
             member.waiting_join = None
             self.waiting_joins -= 1
 
     def wait_sync(self, member: Member, waiter: Waiter, out: Decision) -> None:
-        """Remember who waits for its assignment."""
+        """Park a sync until the leader sends the assignment."""
         self.answer_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out)
         member.waiting_sync = waiter
 
     def answer_sync(self, member: Member, answer: SyncAnswer | ErrorCode, out: Decision) -> bool:
-        """Answer the sync that waits; False when none does."""
+        """Complete the member's waiting sync; False if there is none."""
         if member.waiting_sync is None:
             return False
         out.reply(member.waiting_sync, answer)
@@ -156,7 +153,7 @@ class Membership:
         return True
 
     def waiters(self) -> list[Waiter]:
-        """Everyone who waits for anything."""
+        """All waiting joins and syncs."""
         return [w for member in self for w in (member.waiting_join, member.waiting_sync) if w is not None]
 
     def _add_support(self, protocols: Protocols) -> None:

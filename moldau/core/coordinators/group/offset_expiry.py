@@ -1,9 +1,8 @@
-"""Which committed offsets have outlived their use, looked for in small steps.
+"""Expires committed offsets and empty groups, in small steps.
 
-Offsets age from the moment their group lost its last member, or from their own commit: where no member ever joined,
-and where a stable group does not subscribe to their topic any more. An expiry given with the commit (OffsetCommit up
-to v4) overrules that. Offsets in topics that are gone go at once: a coordinator that takes over may find some whose
-topic was deleted while nobody coordinated their group. What never lives here: timers, the log.
+Retention counts from the time the group became empty. It counts from the commit if no member ever joined, or if a
+stable group no longer subscribes to the topic. An expiry time in the commit (OffsetCommit up to v4) overrides both.
+Offsets of deleted topics expire at once: a topic may have been deleted while the group had no coordinator.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from moldau.core.coordinators.group.states import GroupState
 from moldau.core.coordinators.group.subscription import subscribed_topics
 from moldau.core.coordinators.shard import Decision, StoredRecord
 
-# Offsets to look at in one go, and the pause between two: a check of many must not hold up the loop.
+# Offsets per step, and the pause between steps, so that a large check does not block the event loop.
 STEP_OFFSETS = 2000
 STEP_PAUSE_MS = 5
 
@@ -68,12 +67,12 @@ class OffsetExpiry:
         """Returns how many offsets were looked at."""
         group_id = group.group_id
         is_empty = group.state is GroupState.EMPTY
-        # Without a protocol type nobody ever joined: the group is but a name for offsets.
+        # Without a protocol type no member ever joined: the group only holds offsets.
         topics: frozenset[str] = frozenset()
         if group.protocol_type is not None and not is_empty:
             subscribed = subscribed_topics(group) if group.state is GroupState.STABLE else None
             if subscribed is None:
-                return 0  # rebalancing, or not known what it reads
+                return 0  # rebalancing, or its subscriptions are unknown
             topics = subscribed
         since_ms = group.state_since_ms if group.protocol_type is not None and is_empty else -1
         looked_at, kept = self._expire_offsets(group_id, (topics, since_ms), wall_ms, out)
@@ -85,7 +84,7 @@ class OffsetExpiry:
     def _expire_offsets(
         self, group_id: str, use: tuple[frozenset[str], int], wall_ms: int, out: Decision
     ) -> tuple[int, bool]:
-        """`use`: the topics that are read, and since when the group is empty. How many were looked at, is any left?"""
+        """Return (offsets checked, whether any remain). `use`: the subscribed topics, and when the group emptied."""
         topics, since_ms = use
         looked_at, kept = 0, False
         for topic, partition, offset in self._offsets.of_group(group_id):

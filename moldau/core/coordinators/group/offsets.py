@@ -1,10 +1,9 @@
 """The committed offsets of one shard.
 
-Values stay the bytes they have in the log and are read when somebody asks: commits outnumber reads by far, and a
-log of a million commits is replayed without decoding one of them. A key's bytes lead straight to its place.
+Values are kept as their bytes in the log and decoded on demand: commits far outnumber fetches, and a million commits
+are loaded without decoding one. The encoded key is indexed directly.
 
-Offsets committed in a transaction wait beside the others until its marker decides. What was committed after them, by
-whomever, stays when they come.
+Offsets committed in a transaction are pending until its marker arrives. They never overwrite a later commit.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class _Place(NamedTuple):
 
 
 class _Held(NamedTuple):
-    """What a transaction commits: when it did, in the order of all that is held, and whether a newer one stands."""
+    """A pending transactional offset: its sequence number, its value, and whether a later commit supersedes it."""
 
     number: int
     value: bytes | None
@@ -46,18 +45,18 @@ class Offsets:
         # Invariant: no group has an empty dictionary here.
         self._groups: dict[str, dict[TopicPartitionKey, bytes]] = {}
         self._places: dict[bytes, _Place] = {}
-        # What open transactions commit: by group, then by position, then by producer id. Invariant: none is empty.
+        # Offsets of open transactions, by group, key and producer id. Invariant: no inner dictionary is empty.
         self._pending: dict[str, dict[OffsetKey, dict[int, _Held]]] = {}
-        self._keys: dict[int, dict[OffsetKey, None]] = {}  # producer id -> where it stands in `_pending`
-        self._count = 0  # of all that was ever held
+        self._keys: dict[int, dict[OffsetKey, None]] = {}  # producer id -> its keys in `_pending`
+        self._count = 0  # the last sequence number of a pending offset
 
     def __len__(self) -> int:
         return sum(len(offsets) for offsets in self._groups.values())
 
     def overwrite(self, key: bytes, value: bytes) -> bool:
-        """The quick way of `put`: True if `key` had a value already, which is now replaced.
+        """Fast path of `put`: replace the value of an existing `key`, and return whether it existed.
 
-        To be called first for each position that no transaction commits.
+        Must be called first for every non-transactional commit.
         """
         if self._pending:
             self._supersede_all(key)
@@ -68,14 +67,13 @@ class Offsets:
         return True
 
     def put(self, key: OffsetKey, value: bytes) -> None:
-        """Store a position."""
         offsets = self._groups.setdefault(key.group_id, {})
         partition = (key.topic, key.partition)
         offsets[partition] = value
         self._places[offset_key(key)] = _Place(offsets, partition)
 
     def remove(self, key: OffsetKey) -> None:
-        """Forget a position, also one that a transaction was about to commit."""
+        """Delete an offset, including pending transactional ones."""
         for producer_id in list(self._holders(key)):
             self._take_held(producer_id, key)
             del self._keys[producer_id][key]
@@ -87,13 +85,13 @@ class Offsets:
             del self._groups[key.group_id]
 
     def hold(self, producer_id: int, key: OffsetKey, value: bytes | None) -> None:
-        """A transaction commits this, or takes it back with None."""
+        """Add a pending offset (None: a pending deletion) to a producer's transaction."""
         self._count += 1
         self._pending.setdefault(key.group_id, {}).setdefault(key, {})[producer_id] = _Held(self._count, value)
         self._keys.setdefault(producer_id, {})[key] = None
 
     def release(self, producer_id: int, *, commits: bool = True) -> dict[OffsetKey, bytes | None]:
-        """A transaction has ended: what comes of it, to be `put`."""
+        """End a producer's transaction, and return the offsets to `put`."""
         held = {key: self._take_held(producer_id, key) for key in self._keys.pop(producer_id, ())}
         if not commits:
             return {}
@@ -123,50 +121,49 @@ class Offsets:
         try:
             parsed = parse_key(key)
         except CorruptData:
-            return  # whoever replays it says so
+            return  # replaying the record reports it
         if isinstance(parsed, OffsetKey):
             self._supersede(parsed, self._count + 1)
 
     def is_pending(self, key: OffsetKey) -> bool:
-        """Whether an open transaction commits this position."""
+        """Whether an open transaction commits this offset."""
         return bool(self._holders(key))
 
     def has_pending(self, group_id: str) -> bool:
-        """Whether an open transaction commits positions of this group."""
+        """Whether an open transaction commits offsets of this group."""
         return group_id in self._pending
 
     def has(self, key: OffsetKey) -> bool:
-        """Whether the position is there, or an open transaction commits it."""
+        """Whether the offset is committed or pending."""
         return (key.topic, key.partition) in self._groups.get(key.group_id, ()) or self.is_pending(key)
 
     def has_group(self, group_id: str) -> bool:
-        """Whether the group has any position."""
+        """Whether the group has any committed offset."""
         return group_id in self._groups
 
     def get(self, group_id: str, topic: str, partition: int) -> Offset | None:
-        """A position, or None."""
         value = self._groups.get(group_id, {}).get((topic, partition))
         return None if value is None else _read(group_id, topic, partition, value)
 
     def partitions_of(self, group_id: str) -> list[TopicPartitionKey]:
-        """Where the group has positions."""
+        """The partitions for which the group has offsets."""
         return list(self._groups.get(group_id, ()))
 
     def of_group(self, group_id: str) -> Iterator[tuple[str, int, Offset]]:
-        """All positions of a group: topic, partition, offset."""
+        """All offsets of a group, as (topic, partition, offset)."""
         for (topic, partition), value in self._groups.get(group_id, {}).items():
             offset = _read(group_id, topic, partition, value)
             if offset is not None:
                 yield topic, partition, offset
 
     def tombstones_of_group(self, group_id: str) -> list[StoredRecord]:
-        """What makes a group forget all its positions."""
+        """The tombstones for all offsets of a group."""
         keys = {OffsetKey(group_id, *partition) for partition in self._groups.get(group_id, ())}
         keys.update(self._pending.get(group_id, ()))
         return [StoredRecord(offset_key(key), None) for key in sorted(keys)]
 
     def tombstones_of_topics(self, topics: frozenset[str]) -> list[StoredRecord]:
-        """What makes all groups forget these topics."""
+        """The tombstones for all offsets of these topics, in all groups."""
         keys = {
             OffsetKey(group_id, topic, partition)
             for group_id, offsets in self._groups.items()
@@ -181,9 +178,7 @@ def _read(group_id: str, topic: str, partition: int, value: bytes) -> Offset | N
     try:
         return parse_offset(value)
     except CorruptData as error:
-        log.error(
-            "offset of group %r for %s-%d cannot be read and counts as none: %s", group_id, topic, partition, error
-        )
+        log.error("ignoring the unreadable offset of group %r for %s-%d: %s", group_id, topic, partition, error)
         return None
 
 

@@ -1,10 +1,9 @@
-"""The records of groups in `__consumer_offsets`: bytes to values and back, in the versions that Kafka 4.3 writes.
+"""Encodes and decodes offsets and classic groups in `__consumer_offsets`, in the versions that Kafka 4.3 writes.
 
     key    | int16 type | group [topic, partition] |   type 1 an offset (0 in very old logs), type 2 a group
     value  | int16 version | message |                 offset: 4, or 1 if it has an expiry of its own; group: 3
 
-Every version Kafka ever wrote is read. Keys of other types belong to group kinds that are not served. What never
-lives here: what records mean for a group.
+Every version that Kafka ever wrote can be read. Keys of other types belong to other group types.
 """
 
 from __future__ import annotations
@@ -41,21 +40,17 @@ _GROUP_VALUE_PREFIX = _INT16.pack(GROUP_VALUE_VERSION)
 
 
 class OffsetKey(NamedTuple):
-    """Whose position."""
-
     group_id: str
     topic: str
     partition: int
 
 
 class GroupKey(NamedTuple):
-    """Which group."""
-
     group_id: str
 
 
 class Offset(NamedTuple):
-    """A committed position. Timestamps are wall milliseconds; an `expires_ms` of -1 leaves it to the broker."""
+    """A committed offset. Times are wall-clock milliseconds; `expires_ms` -1 means the broker's retention."""
 
     offset: int
     leader_epoch: int
@@ -78,18 +73,16 @@ def group_metadata(group_id: str, value: GroupMetadataValue) -> StoredRecord:
 
 
 def group_tombstone(group_id: str) -> StoredRecord:
-    """The end of a group."""
     return StoredRecord(group_key(group_id), None)
 
 
 def offset_key(key: OffsetKey) -> bytes:
-    """The key of a position."""
     message = OffsetCommitKey(group=key.group_id, topic=key.topic, partition=key.partition)
     return _OFFSET_KEY_PREFIX + codec.encoder(OffsetCommitKey, 0)(message)
 
 
 def offset_value(offset: Offset) -> bytes:
-    """The value of a position. Only version 1 has an expiry, and only version 4 a topic id."""
+    """Encode an offset. Only version 1 has an expiry time, and only version 4 a topic id."""
     version = OFFSET_VALUE_VERSION if offset.expires_ms == NO_EXPIRY else OFFSET_VALUE_VERSION_WITH_EXPIRY
     message = OffsetCommitValue(
         offset=offset.offset,
@@ -103,7 +96,7 @@ def offset_value(offset: Offset) -> bytes:
 
 
 def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
-    """What a key is about; None for a type that is not ours. Raises CorruptData."""
+    """Decode a key; None for other record types. Raises CorruptData."""
     kind = _leading_int16(key)
     if kind in (OFFSET_TYPE, LEGACY_OFFSET_TYPE):
         offset, _ = codec.decoder(OffsetCommitKey, 0)(key, 2, len(key))
@@ -115,14 +108,14 @@ def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
 
 
 def parse_group(value: bytes) -> GroupMetadataValue:
-    """A generation of a group. Raises CorruptData."""
+    """Decode a group metadata value. Raises CorruptData."""
     version = _leading_int16(value)
     _check_version(version)
     return codec.decoder(GroupMetadataValue, version)(value, 2, len(value))[0]
 
 
 def parse_offset(value: bytes) -> Offset:
-    """A committed position. Raises CorruptData."""
+    """Decode an offset value. Raises CorruptData."""
     version = _leading_int16(value)
     _check_version(version)
     message, _ = codec.decoder(OffsetCommitValue, version)(value, 2, len(value))
@@ -138,11 +131,11 @@ def parse_offset(value: bytes) -> Offset:
 
 def _leading_int16(data: bytes) -> int:
     if len(data) < _INT16.size:
-        raise CorruptData(f"a record of groups has at least 2 bytes, this one has {len(data)}")
+        raise CorruptData(f"a group record needs at least 2 bytes, but has {len(data)}")
     number: int = _INT16.unpack_from(data)[0]
     return number
 
 
 def _check_version(version: int) -> None:
     if not 0 <= version <= VALUE_VERSION_MAX:
-        raise CorruptData(f"a value of version {version}, the newest known is {VALUE_VERSION_MAX}")
+        raise CorruptData(f"unsupported value version {version}, the newest known is {VALUE_VERSION_MAX}")

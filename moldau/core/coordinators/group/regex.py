@@ -1,9 +1,7 @@
-"""Which names a regular expression means, in RE2's syntax: topics in KIP-848's `SubscribedTopicRegex`, and
-transactional ids in ListTransactions.
+"""Matches names against a client's RE2 pattern: topics for `SubscribedTopicRegex`, ids for ListTransactions.
 
-Any client may send one, so no pattern may take long, with whatever names: it becomes a table first (`regex_automaton`),
-and one that would need too large a table is refused. That, names of scripts, and explicit characters beyond ASCII are
-what differs from RE2/J.
+Matching runs on the event loop, so its cost must not depend on the pattern: the pattern is compiled to a DFA first, and
+rejected if that is too large. This limit, Unicode scripts and non-ASCII literals are the differences from RE2/J.
 """
 
 from __future__ import annotations
@@ -16,14 +14,14 @@ from moldau.core.coordinators.group.regex_syntax import BadPattern, parse
 
 
 class InvalidPattern(KafkaError):
-    """Not a pattern, or one that asks for more than is allowed: INVALID_REGULAR_EXPRESSION, and why."""
+    """The pattern is invalid or exceeds a limit."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(ErrorCode.INVALID_REGULAR_EXPRESSION, reason)
 
 
 def matching_topics(pattern: str, topics: Iterable[str]) -> frozenset[str]:
-    """Those whose whole name matches. Raises InvalidPattern."""
+    """The names that match as a whole. Raises InvalidPattern."""
     try:
         matches = Table(parse(pattern)).matches
     except BadPattern as error:

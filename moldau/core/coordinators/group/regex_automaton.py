@@ -1,8 +1,7 @@
-"""A regular expression as a table: two look-ups for each character of a name, whatever the pattern.
+"""Compiles a parsed regular expression to a DFA, which costs two look-ups per character whatever the pattern.
 
-The tree becomes places (a character to come, or a fork between characters); every set of places that can be reached is
-one row of the table. Both are counted while they are made: a pattern that would need too many is refused before it is
-matched against anything, so that no pattern takes longer with some names than with others.
+The tree becomes an NFA, whose states ("places") consume a character or fork. Each reachable set of places is one row of
+the DFA's table. Both steps count their work, so an expensive pattern is rejected before it is matched.
 """
 
 from __future__ import annotations
@@ -19,25 +18,25 @@ from moldau.core.coordinators.group.regex_syntax import (
     Sequence,
 )
 
-# What one pattern may take to become a table: characters and forks, repetitions written out, and steps of work.
+# Limits per pattern: NFA states with repetitions expanded, and steps of compilation.
 PLACES_MAX = 2_000
 EFFORT_MAX = 100_000
 
-# The whole name has been read: the first place of every pattern.
+# The accepting place, which is the first of every pattern.
 _FINAL = 1
 
-# What is on one side of a gap between characters: a character of a word, another one, or nothing.
+# What is on one side of a position: a word character, another character, or the start or end of the name.
 _WORD, _OTHER, _EDGE = "word", "other", "edge"
 
-# In a row, where no name that goes on with this character matches.
+# The dead state: no name that continues with this character matches.
 _NOWHERE = -1
 
 
 class Table:
-    """Tells whether a name is matched as a whole."""
+    """Matches whole names."""
 
     def __init__(self, tree: Node) -> None:
-        """Raises BadPattern for a pattern that takes too much."""
+        """Raises BadPattern if the pattern exceeds a limit."""
         rows = _Rows(_Places(tree))
         self._rows = rows.rows
         self._accepting = rows.accepting
@@ -54,7 +53,7 @@ class Table:
 
 
 class _Places:
-    """The places of a pattern, each a bit: what is read there, or what must hold there, and where it goes on."""
+    """The NFA. Each place is a bit, and has a character set or an assertion, and its successors."""
 
     def __init__(self, tree: Node) -> None:
         self.effort = 0
@@ -70,7 +69,7 @@ class _Places:
 
     def _place(self, reads: int, after: int) -> int:
         if len(self.reads) > PLACES_MAX:
-            raise BadPattern(f"it has more than {PLACES_MAX} characters, repetitions written out")
+            raise BadPattern(f"it has more than {PLACES_MAX} characters with its repetitions expanded")
         self.reads.append(reads)
         self.after.append(after)
         return 1 << (len(self.reads) - 1)
@@ -81,7 +80,7 @@ class _Places:
         return place
 
     def _enter(self, node: Node, after: int) -> int:
-        """The places where a part begins, given those where what follows it begins."""
+        """Add the places of `node`, followed by the places `after`, and return its start places."""
         self.spend(1)
         if isinstance(node, Chars):
             return self._place(node.mask, after)
@@ -116,7 +115,7 @@ class _Places:
 
 
 class _Rows:
-    """The rows themselves: one for each set of places that the beginning of some name leads to."""
+    """Subset construction: one row for each set of places that a prefix of some name reaches."""
 
     def __init__(self, places: _Places) -> None:
         self._places = places
@@ -134,11 +133,11 @@ class _Rows:
         self.accepting: list[bool] = []
         self._sets = [(self._open(places.first, self._always), _EDGE)]
         self._numbers = {self._sets[0]: 0}
-        for reached, before in self._sets:  # which grows meanwhile
+        for reached, before in self._sets:  # grows during the loop
             self._add(reached, before)
 
     def _characters(self) -> list[tuple[str, int]]:
-        """A column for all characters that no place tells apart: what they are at a border, and who reads them."""
+        """One column per class of equivalent characters: word or not, and the places that consume it."""
         masks = [WORD, *{*self._places.reads}]
         self._places.spend(len(masks) * len(ASCII) // 10)
         kinds: dict[tuple[int, ...], int] = {}
@@ -174,7 +173,7 @@ class _Rows:
         self.rows.append(row)
 
     def _past(self, hits: int) -> int:
-        """Where these places lead once their character has been read."""
+        """The places that follow once `hits` have consumed their character."""
         reached = 0
         while hits:
             place = hits & -hits
@@ -184,7 +183,7 @@ class _Rows:
         return self._open(reached, self._always)
 
     def _open(self, reached: int, passable: int) -> int:
-        """These places, and those behind the forks among them that can be passed here."""
+        """The epsilon closure of `reached` over the `passable` forks."""
         waiting = reached & passable
         while waiting:
             fork = waiting & -waiting
@@ -196,7 +195,7 @@ class _Rows:
 
 
 def _holds(kind: str, before: str, behind: str) -> bool:
-    """Whether a fork can be passed between these two."""
+    """Whether a fork's assertion holds between these two sides."""
     if kind == "start":
         return before == _EDGE
     if kind == "end":

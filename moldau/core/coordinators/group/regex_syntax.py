@@ -1,8 +1,7 @@
-"""Regular expressions in RE2's syntax, read into a tree: what may stand in a `SubscribedTopicRegex`.
+"""Parses regular expressions in RE2's syntax into a tree.
 
-A set of characters has one bit for each of ASCII, which is all that topics are named with, and one for all others
-together: those are matched by what takes any character, and by nothing else. Names have no line ends. What never lives
-here: matching (`regex_automaton`).
+A character set has one bit per ASCII character (topic names use no others) and one bit for all other characters, which
+only sets that accept any character match. Names contain no line breaks.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ _CODE_MAX = 0x10FFFF
 
 LENGTH_MAX = 10_000
 REPEATS_MAX = 1000  # RE2's own limit for {n,m}
-DEPTH_MAX = 100  # of groups within groups
+DEPTH_MAX = 100  # of nested groups
 
 
 class BadPattern(Exception):
-    """Not a regular expression, or one that asks for more than is allowed; says why."""
+    """The pattern is invalid or exceeds a limit; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +36,7 @@ class Chars:
 
 @dataclass(frozen=True, slots=True)
 class Border:
-    """No character, but a place: `start`, `end`, `word` (between a word and what is none) or `inside`."""
+    """A zero-width assertion: `start`, `end`, `word` (a word boundary) or `inside` (no word boundary)."""
 
     kind: str
 
@@ -101,7 +100,7 @@ _UNICODE = {
 _CONTROLS = {"a": 7, "f": 12, "n": 10, "r": 13, "t": 9, "v": 11}
 _BORDERS = {"A": "start", "z": "end", "b": "word", "B": "inside"}
 
-# What a single character of a pattern stands for, by its code: without and with regard to case.
+# The set that a literal matches, by its code: case-sensitive, and case-insensitive.
 _PLAIN = {code: 1 << code for code in range(len(ASCII))}
 _FOLDED = {
     **{ord(character): 1 << ord(character.upper()) | 1 << ord(character.lower()) for character in ASCII},
@@ -123,13 +122,13 @@ def parse(pattern: str) -> Node:
     parser = _Parser(pattern)
     node = parser.choice()
     if not parser.at_end():
-        raise BadPattern("a closing ) without its opening one")
+        raise BadPattern("unexpected )")
     return node
 
 
 def _count(digits: str) -> int:
     if len(digits) > len(str(REPEATS_MAX)) or int(digits) > REPEATS_MAX:
-        raise BadPattern(f"more than {REPEATS_MAX} repetitions")
+        raise BadPattern(f"invalid repeat count: more than {REPEATS_MAX} repetitions")
     return int(digits)
 
 
@@ -153,7 +152,7 @@ class _Parser:
         return options[0] if len(options) == 1 else Choice(tuple(options))
 
     def _take(self, expected: str) -> bool:
-        """Go past `expected` if it comes next."""
+        """Consume `expected` if it comes next."""
         here = self._text.startswith(expected, self._at)
         if here:
             self._at += len(expected)
@@ -177,19 +176,19 @@ class _Parser:
         while not self.at_end() and self._text[self._at] not in "|)":
             counts = self._counts()
             if counts is None:
-                repeated = self._text[self._at] == "{"  # which RE2/J takes for a repetition, even where it is none
+                repeated = self._text[self._at] == "{"  # RE2/J counts a literal { as a repetition too
                 parts += self._parts()
                 continue
             if not parts:
-                raise BadPattern("a repetition of nothing")
+                raise BadPattern("missing argument to repetition operator")
             if repeated:
-                raise BadPattern("a repetition of a repetition")
+                raise BadPattern("invalid nested repetition operator")
             parts[-1] = Repeat(parts[-1], *counts)
             repeated = True
         return parts[0] if len(parts) == 1 else Sequence(tuple(parts))
 
     def _counts(self) -> tuple[int, int | None] | None:
-        """How often the last part may stand, if that is what comes next."""
+        """Parse a repetition operator, if one comes next."""
         if self._take("*"):
             counts: tuple[int, int | None] = (0, None)
         elif self._take("+"):
@@ -203,12 +202,12 @@ class _Parser:
             least, comma, most = found.groups()
             counts = (_count(least), _count(most) if most else None if comma else _count(least))
             if counts[1] is not None and counts[0] > counts[1]:
-                raise BadPattern(f"{found[0]} is no number of repetitions")
-        self._take("?")  # how greedy it is makes no difference to whole names
+                raise BadPattern(f"invalid repeat count: {found[0]}")
+        self._take("?")  # greediness does not matter for a full match
         return counts
 
     def _parts(self) -> list[Node]:
-        """What one piece of text stands for: mostly one part, none for a change of flags, more for a quotation."""
+        """Parse one atom: usually one node, none for a change of flags, several for a quotation."""
         if self._take("("):
             return self._group()
         if self._take("\\Q"):
@@ -238,27 +237,27 @@ class _Parser:
             name = self._match(_GROUP_NAME)
             if name is not None:
                 if name[1] in self._names:
-                    raise BadPattern(f"two groups named {name[1]}")
+                    raise BadPattern(f"duplicate capture group name: {name[1]}")
                 self._names.add(name[1])
             else:
                 flags = self._match(_GROUP_FLAGS)
                 if flags is None:
-                    raise BadPattern("a kind of group that does not exist")
+                    raise BadPattern("invalid or unsupported Perl syntax")
                 self._fold = (self._fold or "i" in flags[1]) and "i" not in (flags[2] or "")
                 if flags[3] == ")":
                     return []
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise BadPattern(f"more than {DEPTH_MAX} groups within each other")
+            raise BadPattern(f"more than {DEPTH_MAX} nested groups")
         inner = self.choice()
         if not self._take(")"):
-            raise BadPattern("an opening ( without its closing one")
+            raise BadPattern("missing closing )")
         self._depth -= 1
         self._fold = outside
         return [inner]
 
     def _class(self) -> int:
-        """What stands between brackets, after the first."""
+        """Parse a character class, after its opening bracket."""
         negated = self._take("^")
         mask = 0
         first = True
@@ -275,7 +274,7 @@ class _Parser:
                 self._at += 1
                 highest = self._code()
                 if highest < lowest:
-                    raise BadPattern("a range of characters that ends before it begins")
+                    raise BadPattern("invalid character class range")
             mask |= self._between(lowest, highest)
         return ANYTHING & ~mask if negated else mask
 
@@ -301,33 +300,33 @@ class _Parser:
         self._at += 1
         found = self._match(_UNICODE_NAME)
         if found is None:
-            raise BadPattern("a set of characters without a name")
+            raise BadPattern("missing name of a character class")
         return self._named(_UNICODE, found[4] or found[3], negated=(letter == "P") != bool(found[2]))
 
     def _named(self, sets: dict[str, int], name: str, *, negated: bool) -> int:
         if name not in sets:
-            raise BadPattern(f"no set of characters is named {name}")
+            raise BadPattern(f"unsupported character class: {name}")
         mask = sets[name]
         if self._fold:
             mask = sum({folded for code, folded in _FOLDED.items() if mask & _PLAIN.get(code, 0)}) | (mask & OTHERS)
         return ANYTHING & ~mask if negated else mask
 
     def _code(self) -> int:
-        """The code of one character, as it stands or escaped."""
-        character = self._next("an opening [ without its closing one")
+        """Parse one literal or escaped character, and return its code."""
+        character = self._next("missing closing ]")
         if character != "\\":
             return ord(character)
         found = self._match(_CODE)
         if found is not None:
             code = int(found[1], 8) if found[1] else int(found[2] or found[3], 16)
             if code > _CODE_MAX:
-                raise BadPattern(f"no character has the code {found[0]}")
+                raise BadPattern("invalid escape sequence")
             return code
-        character = self._next("a backslash at the end")
+        character = self._next("trailing backslash at end of expression")
         if character in _CONTROLS:
             return _CONTROLS[character]
         if character.isascii() and character.isalnum():
-            raise BadPattern(f"\\{character} has no meaning")
+            raise BadPattern("invalid escape sequence")
         return ord(character)
 
     def _between(self, lowest: int, highest: int) -> int:

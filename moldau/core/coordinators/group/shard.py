@@ -1,7 +1,6 @@
-"""One shard of the group coordinator: all groups whose ids fall on one partition of `__consumer_offsets`.
+"""One shard of the group coordinator: all groups that map to one partition of `__consumer_offsets`.
 
-Decides requests and timers into records and answers, and replays records into state. What never lives here: the log
-itself, clocks, which partition a group falls on, the wire.
+Turns requests and timers into records and replies, and replays records into state. It does no I/O and reads no clock.
 """
 
 from __future__ import annotations
@@ -72,44 +71,44 @@ class GroupShard:
     # Members
 
     def create(self, group_id: str, now: Moment) -> Decision:
-        """Make a group exist, so that the join that comes next is decided against it."""
+        """Create a classic group if needed, so that the following join is decided against it."""
         consumers = self.consumers.by_id.get(group_id)
         if group_id in self.groups or (consumers is not None and consumers.subscriptions):
             return Decision()
-        # A KIP-848 group that nobody is in gives way.
+        # An empty KIP-848 group is replaced.
         return Decision([*(tombstones(consumers) if consumers else []), self._new_group(group_id).created(now)])
 
-    def join(self, ask: Join, waiter: Waiter, now: Moment) -> Decision:
-        """A member enters a group that exists."""
+    def join(self, request: Join, waiter: Waiter, now: Moment) -> Decision:
+        """Handle JoinGroup, after `create`."""
         out = Decision()
-        group = self.groups.get(ask.group_id)
-        if group is None and ask.group_id in self.consumers.by_id:
-            out.reply(waiter, self.consumers.join(ask, now, out))
+        group = self.groups.get(request.group_id)
+        if group is None and request.group_id in self.consumers.by_id:
+            out.reply(waiter, self.consumers.join(request, now, out))
         elif group is None:
-            # A group is made for whoever could enter it: without a member id, it was the protocols that could not.
-            is_new = ask.member_id == NO_MEMBER
+            # `create` runs for every valid new member, so without a member id the protocols were invalid.
+            is_new = request.member_id == NO_MEMBER
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL if is_new else ErrorCode.UNKNOWN_MEMBER_ID
-            out.reply(waiter, JoinAnswer(error=error, member_id=ask.member_id))
+            out.reply(waiter, JoinAnswer(error=error, member_id=request.member_id))
         else:
-            group.join(ask, waiter, now, out)
+            group.join(request, waiter, now, out)
         return out
 
-    def sync(self, ask: Sync, waiter: Waiter, now: Moment) -> Decision:
-        """A member asks for its assignment."""
+    def sync(self, request: Sync, waiter: Waiter, now: Moment) -> Decision:
+        """Handle SyncGroup."""
         out = Decision()
-        group = self.groups.get(ask.group_id)
-        if group is None and ask.group_id in self.consumers.by_id:
-            self.consumers.sync(ask, waiter, now, out)
+        group = self.groups.get(request.group_id)
+        if group is None and request.group_id in self.consumers.by_id:
+            self.consumers.sync(request, waiter, now, out)
         elif group is None:
             out.reply(waiter, ErrorCode.UNKNOWN_MEMBER_ID)
         else:
-            group.sync(ask, waiter, now, out)
+            group.sync(request, waiter, now, out)
         return out
 
     def heartbeat(
         self, group_id: str, member_id: str, instance_id: str | None, generation: int, waiter: Waiter, now: Moment
     ) -> Decision:
-        """A member is alive. The answer is an ErrorCode, NONE among them."""
+        """Handle Heartbeat. Replies with an ErrorCode."""
         out = Decision()
         group = self.groups.get(group_id)
         if group is None and group_id in self.consumers.by_id:
@@ -121,7 +120,7 @@ class GroupShard:
         return out
 
     def leave(self, group_id: str, leavers: list[Leaver], waiter: Waiter, now: Moment) -> Decision:
-        """Members go. The answer is a list of `Left`, in the order asked."""
+        """Handle LeaveGroup. Replies with a `LeaveResult` per member, in order."""
         out = Decision()
         group = self.groups.get(group_id)
         if group is None and group_id in self.consumers.by_id:
@@ -132,30 +131,32 @@ class GroupShard:
             out.reply(waiter, group.leave(leavers, now, out))
         return out
 
-    def consumer_heartbeat(self, ask: ConsumerHeartbeat, waiter: Waiter, now: Moment) -> Decision:
-        """A member of a KIP-848 group joins, lives or leaves. The answer is a `HeartbeatAnswer`."""
+    def consumer_heartbeat(self, request: ConsumerHeartbeat, waiter: Waiter, now: Moment) -> Decision:
+        """Handle ConsumerGroupHeartbeat. Replies with a `ConsumerHeartbeatResult`."""
         out = Decision()
-        out.reply(waiter, self.consumers.heartbeat(ask, self.groups.get(ask.group_id), now, out))
+        out.reply(waiter, self.consumers.heartbeat(request, self.groups.get(request.group_id), now, out))
         return out
 
     # Offsets
 
-    def commit(self, ask: Commit, waiter: Waiter, now: Moment) -> Decision:
-        """Store positions. The answer is a list of ErrorCodes, one per position asked."""
+    def commit(self, request: Commit, waiter: Waiter, now: Moment) -> Decision:
+        """Handle OffsetCommit. Replies with an ErrorCode per offset."""
         out = Decision(only_records=True)
-        error = self._check_commit(ask, now)
+        error = self._check_commit(request, now)
         if error is not ErrorCode.NONE:
             out.reply(waiter, error)
             return out
-        # A client may ask for a time that no timestamp holds: for ever, then.
-        expires_ms = min(now.wall_ms + ask.retention_ms, LONG_MAX) if ask.retention_ms >= 0 else records.NO_EXPIRY
+        # A retention that would overflow the timestamp means forever.
+        expires_ms = (
+            min(now.wall_ms + request.retention_ms, LONG_MAX) if request.retention_ms >= 0 else records.NO_EXPIRY
+        )
         errors = []
-        for wanted in ask.offsets:
+        for wanted in request.offsets:
             if _java_length(wanted.metadata) > self._config.offset_metadata_max_bytes:
                 errors.append(ErrorCode.OFFSET_METADATA_TOO_LARGE)
                 continue
             errors.append(ErrorCode.NONE)
-            key = OffsetKey(ask.group_id, wanted.topic, wanted.partition)
+            key = OffsetKey(request.group_id, wanted.topic, wanted.partition)
             offset = Offset(
                 wanted.offset, wanted.leader_epoch, wanted.metadata, now.wall_ms, expires_ms, wanted.topic_id
             )
@@ -163,26 +164,32 @@ class GroupShard:
         out.reply(waiter, errors)
         return out
 
-    def _check_commit(self, ask: Commit, now: Moment) -> ErrorCode:
-        if ask.transactional and (ask.generation, ask.member_id, ask.instance_id) == (-1, NO_MEMBER, None):
-            return ErrorCode.NONE  # older clients name nobody, also where the group is in use
-        group = self.groups.get(ask.group_id)
-        if group is None and ask.group_id in self.consumers.by_id:
-            return self.consumers.check_commit(ask, now)
+    def _check_commit(self, request: Commit, now: Moment) -> ErrorCode:
+        if request.transactional and (request.generation, request.member_id, request.instance_id) == (
+            -1,
+            NO_MEMBER,
+            None,
+        ):
+            return ErrorCode.NONE  # older clients name no member, even in a non-empty group
+        group = self.groups.get(request.group_id)
+        if group is None and request.group_id in self.consumers.by_id:
+            return self.consumers.check_commit(request, now)
         if group is None:
-            # Without a generation anybody may commit: an administrator, or a consumer that assigns to itself.
-            if ask.generation < 0:
+            # Without a generation anyone may commit: an admin client, or a consumer with manual assignment.
+            if request.generation < 0:
                 return ErrorCode.NONE
-            return ErrorCode.GROUP_ID_NOT_FOUND if ask.knows_group_id_not_found else ErrorCode.ILLEGAL_GENERATION
-        error = group.check_commit(ask.member_id, ask.instance_id, ask.generation, transactional=ask.transactional)
+            return ErrorCode.GROUP_ID_NOT_FOUND if request.knows_group_id_not_found else ErrorCode.ILLEGAL_GENERATION
+        error = group.check_commit(
+            request.member_id, request.instance_id, request.generation, transactional=request.transactional
+        )
         if error is ErrorCode.NONE:
-            group.committed(ask.member_id, now)
+            group.committed(request.member_id, now)
         return error
 
     def fetch(
         self, reader: Reader, topics: list[WantedOffsets] | None, require_stable: bool, waiter: Waiter
     ) -> Decision:
-        """Read positions, of all topics for None. The answer is a list of `FetchedTopic`."""
+        """Handle OffsetFetch, of all topics if `topics` is None. Replies with a list of `FetchedTopic`."""
         out = Decision(after_commit=True)
         group_id = reader.group_id
         if group_id in self.consumers.by_id:
@@ -213,14 +220,14 @@ class GroupShard:
         return FetchedTopic(wanted.topic, wanted.topic_id, tuple(fetched))
 
     def forget_topics(self, topics: frozenset[str]) -> Decision:
-        """Topics were deleted: nobody's position in them means anything."""
+        """Delete the offsets of deleted topics."""
         return Decision(self.offsets.tombstones_of_topics(topics))
 
     # Deleting
 
     def delete_group(self, group_id: str, waiter: Waiter) -> Decision:
-        """A group that nobody is in goes, with its positions. The answer is an ErrorCode, NONE among them."""
-        out = Decision(after_commit=True)  # also a refusal, and a deletion of nothing: the last one may still be lost
+        """Delete an empty group and its offsets. Replies with an ErrorCode."""
+        out = Decision(after_commit=True)  # errors wait too: they may rest on an uncommitted deletion
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
             out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -233,7 +240,7 @@ class GroupShard:
         return out
 
     def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]], waiter: Waiter) -> Decision:
-        """Forget positions in topics that the group does not read. The answer has an ErrorCode per topic asked."""
+        """Delete offsets of topics that the group does not subscribe to. Replies with an ErrorCode per topic."""
         out = Decision(after_commit=True)
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
@@ -241,7 +248,7 @@ class GroupShard:
             return out
         consumes = group is None or group.protocol_type == CONSUMER
         if group is not None and group.state is not GroupState.EMPTY and not consumes:
-            out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)  # nobody can tell what its members read
+            out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
             return out
         read = subscribed_topics(group) if group is not None else consumers.topics() if consumers is not None else None
         errors: list[ErrorCode] = []
@@ -255,10 +262,10 @@ class GroupShard:
         out.reply(waiter, errors)
         return out
 
-    # Showing
+    # Describing
 
     def describe(self, group_id: str, waiter: Waiter) -> Decision:
-        """The answer is a `DescribedGroup`, GROUP_ID_NOT_FOUND, or OTHER_KIND for a KIP-848 group."""
+        """Replies with a `ClassicGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
         out = Decision(after_commit=True)
         group = self.groups.get(group_id)
         error = OTHER_KIND if group_id in self.consumers.by_id else ErrorCode.GROUP_ID_NOT_FOUND
@@ -267,14 +274,14 @@ class GroupShard:
         return out
 
     def describe_consumers(self, group_id: str, waiter: Waiter) -> Decision:
-        """The answer is a `DescribedConsumerGroup`, GROUP_ID_NOT_FOUND, or OTHER_KIND for a classic group."""
+        """Replies with a `ConsumerGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
         out = Decision(after_commit=True)
         error = OTHER_KIND if group_id in self.groups else ErrorCode.GROUP_ID_NOT_FOUND
         out.reply(waiter, self.consumers.describe(group_id) or error)
         return out
 
     def list_groups(self, waiter: Waiter) -> Decision:
-        """The answer is a list of `ListedGroup`."""
+        """Replies with a list of `GroupOverview`."""
         out = Decision(after_commit=True)
         groups: list[ListedGroup] = [listed(group) for group in self.groups.values()] + self.consumers.listed()
         out.reply(waiter, groups)
@@ -287,7 +294,7 @@ class GroupShard:
         return self._timers.next_deadline_ms()
 
     def expire(self, now: Moment) -> Decision | None:
-        """Carry out one due timer; None when nothing is due."""
+        """Run one due timer; None if none is due."""
         key = self._timers.pop_due(now.monotonic_ms)
         if key is None:
             return None
@@ -310,7 +317,7 @@ class GroupShard:
     # The log
 
     def load(self, batch: bytes) -> int:
-        """Replay one stored batch; returns how many records it held. What cannot be read is reported and left out."""
+        """Replay one stored batch and return its record count. Unreadable data is logged and skipped."""
         pairs = read_plain(batch)
         if pairs is None:
             return self._load_special(batch)
@@ -324,7 +331,7 @@ class GroupShard:
         try:
             contents = read(batch)
         except CorruptData as error:
-            log.error("a batch of groups cannot be read and is left out: %s", error)
+            log.error("skipping an unreadable batch of __consumer_offsets: %s", error)
             return 0
         if contents.is_control:
             self._end_transaction(contents.producer_id, transaction_end(contents))
@@ -348,7 +355,7 @@ class GroupShard:
             self._replay_consumers(change)
 
     def loaded(self, now: Moment) -> Decision:
-        """Everything stored was replayed: sessions begin anew."""
+        """Loading is complete: restart all sessions."""
         out = Decision()
         for group in self.groups.values():
             group.loaded(now, out)
@@ -357,18 +364,18 @@ class GroupShard:
         return out
 
     def unload(self) -> list[Waiter]:
-        """Give up; returns everyone who still waits."""
+        """The shard is being unloaded; return the waiting requests."""
         return [waiter for group in self.groups.values() for waiter in group.unload()]
 
     def _replay_or_report(self, record: StoredRecord) -> None:
         try:
             self.replay(record)
         except CorruptData as error:
-            log.error("a record of groups cannot be read and is left out: %s", error)
+            log.error("skipping an unreadable record of __consumer_offsets: %s", error)
 
     def _replay_offset(self, key: OffsetKey, value: bytes | None) -> None:
         if value is None:
-            self.offsets.remove(key)  # its group stays, until the next look for what has expired
+            self.offsets.remove(key)  # its group stays until the next expiry check
             return
         self.offsets.put(key, value)
         if key.group_id not in self.consumers.by_id:
@@ -386,7 +393,7 @@ class GroupShard:
         group_id = change.group_id
         self.consumers.replay(change)
         if group_id in self.consumers.by_id:
-            self.groups.pop(group_id, None)  # it was but a name for offsets, or had lost its members
+            self.groups.pop(group_id, None)  # it only held offsets, or was empty
         elif self.offsets.has_group(group_id):
             self._ensure_group(group_id)
 
@@ -394,7 +401,7 @@ class GroupShard:
         try:
             parsed = records.parse_key(key)
         except CorruptData as error:
-            log.error("a record of groups cannot be read and is left out: %s", error)
+            log.error("skipping an unreadable record of __consumer_offsets: %s", error)
             return
         if isinstance(parsed, OffsetKey):
             self.offsets.hold(producer_id, parsed, value)
@@ -424,5 +431,5 @@ def _java_length(text: str) -> int:
 
 
 def _is_of_another_topic(committed: bytes, wanted: bytes) -> bool:
-    """Whether both ids are known and differ: the topic was deleted and made again since the commit."""
+    """Whether both ids are known and differ: the topic was deleted and recreated since the commit."""
     return committed != wanted and ZERO_UUID not in (committed, wanted)

@@ -4,9 +4,9 @@
       ^             |   ^                   |               |
       +-------------+   +-------------------+---------------+
 
-Dead is what a group is after its shard was unloaded, and what clients are told of a group that is not there.
+A group is Dead after its shard was unloaded; clients also see Dead for a group that does not exist.
 
-The state of a KIP-848 group is no step of its own: it follows from its epochs (`consumer/group.py`).
+A KIP-848 group has no transitions of its own: its state follows from its epochs.
 """
 
 from __future__ import annotations
@@ -44,12 +44,11 @@ NEXT: Mapping[GroupState, frozenset[GroupState]] = {
     GroupState.DEAD: frozenset(),
 }
 
-# A group metadata record says one of these; a replay may go from one to the other, because what lay between was
-# never recorded.
+# The states that a group metadata record can hold. Replay may go directly from one to the other.
 RECORDED = frozenset({GroupState.EMPTY, GroupState.STABLE})
 
 
 def check_move(group_id: str, source: GroupState, target: GroupState) -> None:
-    """Raises InvariantBroken for a move that the table does not have."""
+    """Raise InvariantBroken for a transition that is not in the table."""
     if target not in NEXT[source]:
         raise InvariantBroken(f"group {group_id!r} cannot go from {source.value} to {target.value}")

@@ -1,4 +1,4 @@
-"""A group's members as they stand in its metadata record, and back. What never lives here: bytes, states, timers."""
+"""Converts between a classic group's members and the value of its group metadata record."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadat
 
 
 def empty(protocol_type: str | None, generation: int, wall_ms: int) -> GroupMetadataValue:
-    """A group that nobody is in."""
+    """The value for an empty group."""
     return GroupMetadataValue(
         protocol_type=protocol_type or "",
         generation=generation,
@@ -48,9 +48,9 @@ def stable(
 
 
 def restore(members: Membership, value: GroupMetadataValue) -> list[str]:
-    """Make `members` those of the record; returns the ids of those who are not among them any more.
+    """Replace `members` by those of the record, and return the ids of the removed ones.
 
-    Live, members know more than the record has (all their protocols, who waits): that is kept where it agrees.
+    Live members hold more than the record (all their protocols, waiting requests). That is kept where it agrees.
     """
     kept = {stored.member_id for stored in value.members}
     gone = [member_id for member_id in members.by_id if member_id not in kept]

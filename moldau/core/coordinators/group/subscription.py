@@ -1,7 +1,7 @@
-"""Which topics a consumer group reads: the only look into metadata that members send each other.
+"""The topics that a classic consumer group subscribes to, decoded from its members' metadata.
 
-The first version of the subscription is the beginning of all newer ones, so only it is read. What counts is the last
-generation: members that join for the next one change nothing yet.
+Only version 0 of the subscription is read, as newer versions only append fields. The last generation counts; members
+that are joining the next one do not.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _VERSION = struct.Struct(">h")
 
 
 def subscribed_topics(group: ClassicGroup) -> frozenset[str] | None:
-    """The topics of the last generation's members; None where they cannot be told."""
+    """The topics of the last generation's members; None if they are unknown."""
     if group.protocol_type != CONSUMER or group.generation_metadata is None:
         return None
     topics: set[str] = set()

@@ -1,7 +1,6 @@
-"""Positions that are committed in a transaction: batches of its producer, which a marker makes true or takes back.
+"""Transactional offset commits: batches of a producer's transaction, which a marker commits or aborts.
 
-The batch is replayed as a loaded one would be, so a restart and a live broker hold the same. What never lives here:
-who may write in a transaction (its coordinator says so), what is held back (`offsets.py`).
+A batch is replayed by the code that loads it, so a restarted broker has the same state as a live one.
 """
 
 from __future__ import annotations
@@ -19,9 +18,11 @@ from moldau.core.protocol.batch import Producer
 NO_SEQUENCE = -1
 
 
-def commit(shard: GroupShard, ask: Commit, producer: tuple[int, int], waiter: Pending[Any], now: Moment) -> Decision:
+def commit(
+    shard: GroupShard, request: Commit, producer: tuple[int, int], waiter: Pending[Any], now: Moment
+) -> Decision:
     """Like `GroupShard.commit`, for the transaction of `producer` (id, epoch)."""
-    out = shard.commit(ask, waiter, now)
+    out = shard.commit(request, waiter, now)
     if out.records:
         out.batch = build(out.records, now.wall_ms, Producer(*producer, NO_SEQUENCE))
         out.records = []
@@ -29,7 +30,7 @@ def commit(shard: GroupShard, ask: Commit, producer: tuple[int, int], waiter: Pe
 
 
 def end(batch: bytes, waiter: Pending[Any]) -> Decision:
-    """The marker `batch` ends its producer's transaction; the answer is NONE once that is committed."""
+    """Append the transaction marker `batch`. Replies with NONE once it is committed."""
     out = Decision(batch=batch, only_records=True)
     out.reply(waiter, ErrorCode.NONE)
     return out

@@ -1,4 +1,4 @@
-"""How groups look from outside: to an administrator, in a list. Reads, never changes."""
+"""Describes a classic group for DescribeGroups and ListGroups."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from moldau.core.coordinators.group.states import GroupState
 
 
 def described(group: ClassicGroup) -> DescribedGroup:
-    """The group as an administrator sees it; protocol and metadata only while it is stable."""
+    """The protocol and the members' metadata are included only while the group is stable."""
     is_stable = group.state is GroupState.STABLE
     members = tuple(
         DescribedMember(
@@ -26,5 +26,4 @@ def described(group: ClassicGroup) -> DescribedGroup:
 
 
 def listed(group: ClassicGroup) -> ListedGroup:
-    """The group in a list."""
     return ListedGroup(group.group_id, group.protocol_type or "", group.state)

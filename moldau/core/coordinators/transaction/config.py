@@ -26,7 +26,7 @@ class TransactionConfig:
         3_600_000,
         at_least=1,
         at_most=INT_MAX,
-        doc="How often expired transactional ids are searched.",
+        doc="How often to look for expired transactional ids.",
     )
     timeout_max_ms: int = option(
         "transaction.max.timeout.ms",
@@ -72,7 +72,7 @@ class TransactionConfig:
     )
 
     def topic_configs(self) -> dict[str, str]:
-        """The topic configs to make `__transaction_state` with."""
+        """The topic configs for creating `__transaction_state`."""
         return {
             "cleanup.policy": "compact",
             "compression.type": "uncompressed",

@@ -1,7 +1,7 @@
-"""The transaction coordinator as the handlers see it: which shard an id belongs to, and one method per question.
+"""The transaction coordinator's interface for the handlers: routes each request to the shard that owns the id.
 
-Every method returns its answer, or a `Pending` that the shard completes; an `ErrorCode` in the place of an answer is
-a refusal. What never lives here: the rules (`machine.py`), protocol versions and their errors (handlers).
+Every method returns its result, an `ErrorCode`, or a `Pending` that the shard completes with either. Protocol versions
+and their error codes live in the handlers.
 """
 
 from __future__ import annotations
@@ -13,9 +13,8 @@ from typing import Any, Protocol, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.coordinator import java_hash, partition_of_hash
 from moldau.core.coordinators.runtime import Answer, Runtime
-from moldau.core.coordinators.shard import Decision, Moment, ShardLog
+from moldau.core.coordinators.shard import Decision, Moment, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
 from moldau.core.coordinators.transaction.machine import NO_EPOCH, NO_ID, Caller, TopicPartition, Transaction
 from moldau.core.coordinators.transaction.markers import Markers, Waiter, WriteMarker
@@ -26,13 +25,13 @@ from moldau.core.metadata.image import ClusterImage
 
 T = TypeVar("T")
 
-COMMIT_TIMEOUT_MS = 5000  # how long an answer may wait for the log before its client is told to try again
+COMMIT_TIMEOUT_MS = 5000  # how long a response may wait for the log before the client has to retry
 
 MARKERS_WAIT_MS = 1000  # how long a request may wait for the markers of the last transaction
 
 
 class LedLog(ShardLog, Protocol):
-    """A partition of `__transaction_state`; its leader's epoch is the coordinator's."""
+    """A partition of `__transaction_state`. Its leader epoch is the coordinator epoch."""
 
     leader_epoch: int
 
@@ -48,14 +47,14 @@ class TransactionCoordinator:
         next_id: Callable[[], Pending[int | Refusal]],
         write: WriteMarker,
     ) -> None:
-        """`next_id` gives producer ids, `write` writes markers; `call_soon` runs a call in a later turn of the loop."""
+        """`next_id` allocates producer ids, `write` writes markers, `call_soon` schedules a call on the event loop."""
         self.config = config
         self.partitions = config.topic_partitions
         self._next_id = next_id
         self._clock = clock
         self._logs: dict[int, LedLog] = {}
         self._markers = Markers(write, self._ended, self._epoch_of)
-        # How many `add`s of a transactional id are not answered yet, and what came behind them.
+        # Unfinished `add` calls by transactional id, and the `end` calls queued after them.
         self._pending_adds: Counter[str] = Counter()
         self._ends_behind_adds: dict[str, list[Callable[[], None]]] = {}
         self._runtime = Runtime(
@@ -68,7 +67,7 @@ class TransactionCoordinator:
             COMMIT_TIMEOUT_MS,
         )
 
-    # What the broker tells it
+    # Events from the broker
 
     def on_partition_led(self, index: int, log: LedLog) -> None:
         """This broker leads partition `index` of `__transaction_state`, whose log is `log`."""
@@ -82,12 +81,12 @@ class TransactionCoordinator:
         self._markers.forget(lambda name: self.partition_for(name) == index)
 
     def on_image(self, image: ClusterImage) -> None:
-        """New committed metadata. To be called with the first image too, before anything is led."""
+        """Take over new committed metadata. Also called with the first image, before any partition is led."""
         topic = image.topics_by_name.get(TRANSACTIONS_TOPIC)
         self.partitions = self.config.topic_partitions if topic is None else len(topic.partitions)
 
     def tick(self, now_ms: int) -> None:
-        """Carry out what is due at `now_ms`, on the monotonic clock."""
+        """Run the timers due at `now_ms` (monotonic)."""
         self._runtime.tick(now_ms)
         self._markers.tick(now_ms)
 
@@ -98,7 +97,7 @@ class TransactionCoordinator:
         return partition_of_hash(java_hash(name), self.partitions)
 
     def init(self, name: str, caller: Caller, timeout_ms: int) -> Answer[Caller]:
-        """A producer begins with the id; the answer is with what it goes on."""
+        """InitProducerId: returns the producer id and epoch to use."""
         if not name:
             return ErrorCode.INVALID_REQUEST
         if not 0 < timeout_ms <= self.config.timeout_max_ms:
@@ -110,9 +109,9 @@ class TransactionCoordinator:
         )
 
     def add(self, name: str, caller: Caller, partitions: frozenset[TopicPartition], version: int) -> Answer[ErrorCode]:
-        """Partitions come into the transaction, which begins if none is open; NONE when they are in it.
+        """Add partitions to the transaction, starting one if none is open; NONE on success.
 
-        While the markers of the last one are on their way the answer waits for them: they take a moment.
+        Waits briefly if the markers of the previous transaction are still being written.
         """
         if not name:
             return ErrorCode.INVALID_REQUEST
@@ -142,15 +141,14 @@ class TransactionCoordinator:
     def verify(
         self, name: str, caller: Caller, partitions: frozenset[TopicPartition]
     ) -> Answer[dict[TopicPartition, ErrorCode]]:
-        """Of each partition, NONE if it is in the open transaction, or why not."""
+        """For each partition, NONE if it is in the open transaction, else an error."""
         return self._ask(name, lambda shard, waiter, _now: shard.verify(name, caller, partitions, waiter))
 
     def end(self, name: str, caller: Caller, *, commit: bool, version: int) -> Answer[Caller]:
-        """The producer ends its transaction; the answer is with what it goes on.
+        """EndTxn: returns the producer id and epoch to use next.
 
-        While the markers of the last one are on their way the answer waits for them, as that of `add` does.
-        A client that gives up sends this while its first partitions still wait to come in. It ends that transaction,
-        not the last one, so it must not overtake them.
+        Like `add`, it waits for the markers of the previous transaction. A client may abort while its first `add` is
+        still waiting. The abort is meant for that new transaction, so it must not overtake the `add`.
         """
         if not name:
             return ErrorCode.INVALID_REQUEST
@@ -169,7 +167,7 @@ class TransactionCoordinator:
         return self._after_markers(name, lambda: self._with_id(ask))
 
     def is_open(self, name: str, caller: Caller, partition: TopicPartition) -> bool:
-        """Whether the partition is in the open transaction at this moment: no marker of it was written yet."""
+        """Whether the partition is in the open transaction right now, so that no marker has been written yet."""
         known = self._runtime.look(self.partition_for(name))
         found = None if known is None else known.transactions.get(name)
         return (
@@ -180,7 +178,7 @@ class TransactionCoordinator:
         )
 
     def describe(self, name: str) -> Answer[Transaction]:
-        """What is known of an id; TRANSACTIONAL_ID_NOT_FOUND when nothing is."""
+        """The metadata of a transactional id, or TRANSACTIONAL_ID_NOT_FOUND."""
         if not name:
             return ErrorCode.INVALID_REQUEST
         return self._ask(name, lambda shard, waiter, _now: shard.describe(name, waiter))
@@ -194,13 +192,13 @@ class TransactionCoordinator:
         return mapped(gathered(answers), _joined)
 
     def counts(self) -> dict[str, int]:
-        """How many ids are in each state, as it is now, committed or not: for metrics."""
+        """The number of ids in each state, including uncommitted changes. For metrics."""
         found = Counter(known.state for shard in self._runtime.loaded() for known in shard.transactions.values())
         return {state.shown: found[state] for state in LASTING}
 
     @property
     def ends_under_way(self) -> int:
-        """Transactions whose markers are on their way."""
+        """The number of transactions whose markers are being written."""
         return len(self._markers)
 
     def _ask(
@@ -209,9 +207,9 @@ class TransactionCoordinator:
         return self._runtime.ask(self.partition_for(name), decide)
 
     def _after_markers(self, name: str, ask: Callable[[], Answer[T]]) -> Answer[T]:
-        """The answer to `ask`, which is asked again once the markers that are in its way are written.
+        """Call `ask`, and call it again once the markers that block it are written.
 
-        If they take longer than `MARKERS_WAIT_MS` it is CONCURRENT_TRANSACTIONS, after which clients try again.
+        After `MARKERS_WAIT_MS` the result is CONCURRENT_TRANSACTIONS, which clients retry.
         """
         first = ask()
         if not isinstance(first, Pending) and first is not ErrorCode.CONCURRENT_TRANSACTIONS:
@@ -234,7 +232,7 @@ class TransactionCoordinator:
         return result
 
     def _with_id(self, ask: Callable[[int], Answer[Any]]) -> Answer[Any]:
-        """The answer to `ask`, which is asked again with a fresh producer id if it needs one."""
+        """Call `ask`, and call it again with a new producer id if it needs one."""
         first = ask(NO_ID)
         if not isinstance(first, Pending) and first is not Needs.FRESH_ID:
             return first
@@ -242,7 +240,7 @@ class TransactionCoordinator:
 
         def given(fresh: int | Refusal) -> None:
             if isinstance(fresh, Refusal):
-                # Clients try again after this one, whatever kept the controller from handing out ids.
+                # Clients retry this error, whatever kept the controller from allocating ids.
                 result.complete(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             else:
                 when_answered(ask(fresh), result.complete)
@@ -257,7 +255,7 @@ class TransactionCoordinator:
         return result
 
     def _abort_with_fresh_id(self, name: str, late: Transaction) -> None:
-        """Abort a transaction that took too long, in the last epoch of its producer id."""
+        """Abort a timed-out transaction whose producer id has run out of epochs."""
 
         def given(fresh: int | Refusal) -> None:
             if not isinstance(fresh, Refusal):  # else its timer tries again
@@ -268,7 +266,7 @@ class TransactionCoordinator:
     # Markers
 
     def _prepared(self, prepared: Prepared) -> None:
-        if self.partition_for(prepared.transactional_id) in self._logs:  # else whoever leads it now sees to it
+        if self.partition_for(prepared.transactional_id) in self._logs:  # else the new leader sends them
             self._markers.send(prepared)
 
     def _epoch_of(self, name: str) -> int:
@@ -279,8 +277,8 @@ class TransactionCoordinator:
         index = self.partition_for(prepared.transactional_id)
         log = self._logs.get(index)
         if log is not None and log.stalled:
-            return False  # it would take no record: the shard would be loaded again, and send all markers again
-        # A shard that is not loaded tells of this end again once it is.
+            return False  # the append would fail, reload the shard and send all markers again
+        # A shard that is not loaded announces this transaction again after loading.
         self._runtime.run(index, lambda shard, now: shard.completed(prepared, now))
         return True
 
@@ -290,6 +288,6 @@ def _joined(answers: list[dict[str, Transaction] | ErrorCode]) -> dict[str, Tran
     for answer in answers:
         if not isinstance(answer, ErrorCode):
             found |= answer
-        elif answer is not ErrorCode.NOT_COORDINATOR:  # lost between question and answer: another broker lists it
+        elif answer is not ErrorCode.NOT_COORDINATOR:  # moved to another broker, which lists it
             return answer
     return found

@@ -1,18 +1,16 @@
-"""The rules of one transactional id: what a request makes of it, or why it is refused. Pure.
+"""The state machine of one transactional id: pure functions from its metadata and a request to new metadata.
 
-    init    at rest: a next epoch, or a next producer id; under way: it is fenced and aborted first
-    add     partitions come in; the first one begins the transaction
-    end     PREPARE_*: it is decided, markers go out; `completed` when all of them are written
+    init    bumps the epoch or takes a new producer id; an ongoing transaction is fenced and aborted first
+    add     adds partitions; the first one starts the transaction
+    end     goes to PREPARE_*, which sends the markers; `completed` follows when all are written
 
-TV1 keeps producer id and epoch from transaction to transaction. TV2 (KIP-890) raises the epoch at each end, so that
-what is delayed from one transaction cannot reach the next: a request of the epoch before repeats the last end.
-When the epochs of a producer id are used up, the end of a transaction gives its producer the next id.
+TV1 keeps the producer id and epoch across transactions. TV2 (KIP-890) bumps the epoch at each end, so that delayed
+writes cannot reach the next transaction; an EndTxn with the previous epoch is a retry. When a producer id runs out of
+epochs, the end of a transaction switches to a new id.
 
-While markers are on their way every request is told CONCURRENT_TRANSACTIONS, whoever asks for whatever: the producer
-may hold the id and epoch that count from the next transaction on. Clients try again after this error; after the
-others they give up. Only the older protocol, whose ends change neither, is checked first.
-
-What never lives here: records, clocks, who writes markers.
+While markers are being written, every request gets CONCURRENT_TRANSACTIONS before its id and epoch are checked: the
+producer may already use those of the next transaction, and clients retry only this error. A TV1 EndTxn, which changes
+neither, is checked first.
 """
 
 from __future__ import annotations
@@ -26,9 +24,9 @@ from moldau.core.coordinators.transaction.states import AT_REST, COMPLETED_BY, F
 NO_ID = -1
 NO_EPOCH = -1
 NO_TIME = -1
-LAST_EPOCH = 32766  # the highest that a client gets to see
+LAST_EPOCH = 32766  # the highest epoch that a client is given
 EPOCH_MAX = 32767
-TV1 = 0  # what is stored of a client of any older protocol
+TV1 = 0  # the stored version for all clients before KIP-890
 TV2 = 2
 
 _S = TransactionState
@@ -38,9 +36,9 @@ TopicPartition = tuple[str, int]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transaction:
-    """What is known of a transactional id. Times are wall milliseconds.
+    """The state of a transactional id. Times are wall-clock milliseconds.
 
-    `last_epoch`: of the answer before the newest one, by which its repetition is known; it is not stored.
+    `last_epoch` is the epoch before the last bump, used to recognise a retry. It is not stored.
     """
 
     producer_id: int
@@ -57,21 +55,19 @@ class Transaction:
 
 
 class Caller(NamedTuple):
-    """Who asks, as it believes itself to be."""
-
     producer_id: int = NO_ID
     epoch: int = NO_EPOCH
 
 
 class Ended(NamedTuple):
-    """An end: what becomes of the transaction (None: the end is there already), and with what its producer goes on."""
+    """The metadata after an EndTxn (None for a retry), and the producer id and epoch to use next."""
 
     transaction: Transaction | None
     caller: Caller
 
 
 def moved(old: Transaction, new: Transaction) -> Transaction:
-    """`new`, which may follow `old`. Raises InvariantBroken."""
+    """Validate the transition from `old` to `new`, and return `new`. Raises InvariantBroken."""
     if new.state not in FOLLOWING[old.state]:
         raise InvariantBroken(f"a transaction cannot go from {old.state.name} to {new.state.name}")
     return replace(new, previous_producer_id=old.producer_id)
@@ -98,7 +94,7 @@ def _is_known(old: Transaction, caller: Caller) -> bool:
 def init(
     old: Transaction | None, caller: Caller, timeout_ms: int, fresh_id: int, now_ms: int
 ) -> Transaction | ErrorCode:
-    """A producer begins to use the id, or goes on with it after an error (`caller`)."""
+    """InitProducerId: a new producer, or one that recovers from an error with its id and epoch (`caller`)."""
     if old is None:
         return Transaction(producer_id=fresh_id, epoch=0, timeout_ms=timeout_ms, update_ms=now_ms)
     if old.state in PREPARED:
@@ -117,12 +113,12 @@ def init(
     if caller.epoch == old.epoch:
         return moved(old, replace(rested, epoch=old.epoch + 1, last_epoch=old.epoch))
     if caller.epoch == old.last_epoch:
-        return rested  # it asks again, since the answer was lost
+        return rested  # a retry after a lost response
     return ErrorCode.PRODUCER_FENCED
 
 
 def fence(old: Transaction, now_ms: int, fresh_id: int = NO_ID) -> Transaction:
-    """The coordinator aborts what is under way: its producer, who holds the epoch before, can only go on by `init`.
+    """Abort the ongoing transaction and bump the epoch, so that its producer has to call `init` again.
 
     In the last epoch it takes a fresh producer id, like any other end.
     """
@@ -133,7 +129,7 @@ def fence(old: Transaction, now_ms: int, fresh_id: int = NO_ID) -> Transaction:
 def add(
     old: Transaction | None, caller: Caller, partitions: frozenset[TopicPartition], version: int, now_ms: int
 ) -> Transaction | ErrorCode:
-    """Partitions come into the transaction; the same transaction when all of them are there."""
+    """Add partitions. Returns `old` itself if the transaction already has all of them."""
     if old is not None and old.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
     refusal = _refusal(old, caller)
@@ -151,7 +147,7 @@ def add(
 def verify(
     old: Transaction | None, caller: Caller, partitions: frozenset[TopicPartition]
 ) -> dict[TopicPartition, ErrorCode]:
-    """Of each partition, whether it is in the transaction: NONE, or why not."""
+    """For each partition, NONE if it is in the transaction, else an error."""
     error = _refusal(old, caller)
     if old is None or error is not ErrorCode.NONE:
         return dict.fromkeys(partitions, error)
@@ -175,9 +171,9 @@ def end_needs_id(old: Transaction | None, caller: Caller, version: int) -> bool:
 
 
 def _is_beyond_last_epoch(old: Transaction, caller: Caller) -> bool:
-    """Whether the caller was fenced in the last epoch, and the epoch that fenced it stayed.
+    """Whether the caller was fenced in its last epoch without a switch to a new producer id.
 
-    Only directories of earlier releases, and of Apache Kafka's, have such transactions. Nobody may go on in that epoch.
+    Only data of earlier releases and of Apache Kafka has such transactions. No producer may use the fencing epoch.
     """
     return old.state in AT_REST and old.epoch > LAST_EPOCH and caller == (old.producer_id, LAST_EPOCH)
 
@@ -185,7 +181,7 @@ def _is_beyond_last_epoch(old: Transaction, caller: Caller) -> bool:
 def end(
     old: Transaction | None, caller: Caller, *, commit: bool, version: int, fresh_id: int, now_ms: int
 ) -> Ended | ErrorCode:
-    """The producer ends its transaction, by the protocol `version`."""
+    """EndTxn, under transaction protocol `version`."""
     if old is None:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     state = old.state
@@ -215,7 +211,7 @@ def end(
 
 
 def _repeats(old: Transaction, caller: Caller) -> bool:
-    """Whether the caller asks for an end that is complete: it has the id and epoch from before it."""
+    """Whether this is a retry of a completed EndTxn: the caller has the id and epoch from before it."""
     if old.state not in (_S.COMPLETE_COMMIT, _S.COMPLETE_ABORT):
         return False
     if caller == (old.producer_id, old.epoch - 1):
@@ -224,7 +220,7 @@ def _repeats(old: Transaction, caller: Caller) -> bool:
 
 
 def _prepared(old: Transaction, state: TransactionState, version: int, fresh_id: int, now_ms: int) -> Transaction:
-    """The end is decided: markers may go out. KIP-890 raises the epoch, or has the next producer id ready."""
+    """Go to a PREPARE state. KIP-890 bumps the epoch, and sets the next producer id if the epochs are used up."""
     start_ms = now_ms if old.start_ms == NO_TIME else old.start_ms
     new = replace(old, state=state, start_ms=start_ms, update_ms=now_ms, version=version)
     if version >= TV2:
@@ -235,7 +231,7 @@ def _prepared(old: Transaction, state: TransactionState, version: int, fresh_id:
 
 
 def completed(old: Transaction, now_ms: int) -> Transaction:
-    """All markers of what was prepared are written."""
+    """The metadata after all markers are written."""
     new = replace(old, state=COMPLETED_BY[old.state], partitions=frozenset(), update_ms=now_ms)
     if old.next_producer_id != NO_ID:
         new = replace(new, producer_id=old.next_producer_id, next_producer_id=NO_ID, epoch=0)

@@ -1,8 +1,7 @@
-"""The ends of transactions on their way: each partition of one that is decided gets its marker.
+"""Sends the commit or abort markers of prepared transactions to their partitions.
 
-What fails for now is tried again at the next tick; the transaction is over once every partition has it, and who wants
-to begin the next one may wait for that. Lives here: which markers are due, and what a refusal means. Pure; who writes
-one is an argument.
+Failed writes are retried at the next tick. A transaction is complete once every partition has its marker, and requests
+can wait for that. The function that writes a marker is an argument.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ log = logging.getLogger("moldau.transactions")
 
 
 class Marker(NamedTuple):
-    """The end of a producer's transaction, as a partition is told."""
+    """A commit or abort marker."""
 
     producer_id: int
     epoch: int
@@ -30,19 +29,19 @@ class Marker(NamedTuple):
     version: int = 0
 
 
-# Writes a marker to a partition; the answer is NONE once it is committed there.
+# Writes a marker to a partition; completes with NONE once it is committed there.
 WriteMarker = Callable[[TopicPartition, Marker], Pending[ErrorCode]]
 
 
 class Waiter(NamedTuple):
-    """Who waits for the end of a transaction: `then` hears whether it came in time."""
+    """A request that waits for a transaction to complete; `then` is told whether it did so in time."""
 
     deadline_ms: int
     then: Callable[[bool], None]
 
 
 class _PendingEnd:
-    """One transaction whose end is decided."""
+    """A prepared transaction whose markers are being written."""
 
     __slots__ = ("failed", "prepared", "unwritten", "waiters")
 
@@ -54,13 +53,13 @@ class _PendingEnd:
 
 
 class Markers:
-    """What is due, by transactional id.
+    """The outstanding markers, by transactional id.
 
-    `done` hears of a transaction whose markers are all written; where it cannot be noted now, which it answers with
-    False, it is told again at the next tick.
+    `done` is called when all markers of a transaction are written. If it returns False, it is called again at the next
+    tick.
 
-    `epoch_of` knows the present epoch of an id's coordinator. It rises while markers are on their way if another broker
-    coordinated in between: partitions that heard of that one take no markers of an older epoch.
+    `epoch_of` returns the current coordinator epoch for an id. It can rise while markers are outstanding, if another
+    broker was the coordinator in between, and partitions reject markers of an older epoch.
     """
 
     __slots__ = ("_done", "_ends", "_epoch_of", "_write")
@@ -75,7 +74,7 @@ class Markers:
         return len(self._ends)
 
     def send(self, prepared: Prepared) -> None:
-        """Write the markers of a transaction, unless they are on their way: a shard that is loaded anew tells again."""
+        """Write a transaction's markers, unless that is in progress: a reloaded shard announces it again."""
         before = self._ends.get(prepared.transactional_id)
         if before is not None and before.prepared == prepared:
             return
@@ -89,12 +88,12 @@ class Markers:
             self._finish(end)
 
     def forget(self, concerns: Callable[[str], bool]) -> None:
-        """Another coordinator sees to the transactions whose ids `concerns` picks."""
+        """Drop the transactions whose ids `concerns` selects, because their coordinator has moved."""
         for name in [name for name in self._ends if concerns(name)]:
             _wake(self._ends.pop(name).waiters, ended=False)
 
     def wait(self, name: str, waiter: Waiter) -> bool:
-        """Have `waiter` told when the markers of `name` are written; False when none are on their way."""
+        """Notify `waiter` when the markers of `name` are written; False if none are outstanding."""
         end = self._ends.get(name)
         if end is None:
             return False
@@ -102,7 +101,7 @@ class Markers:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """Try again what failed; who has waited for too long hears so."""
+        """Retry failed writes and time out waiters."""
         for end in list(self._ends.values()):
             late = [waiter for waiter in end.waiters if waiter.deadline_ms <= now_ms]
             if late:
@@ -124,8 +123,8 @@ class Markers:
         if self._ends.get(name) is not end:
             return
         if error is ErrorCode.INVALID_PRODUCER_EPOCH:
-            log.warning("%s-%d knows a newer epoch of %s than the end of its transaction", *where, name)
-        elif error is not ErrorCode.NONE and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # a topic that is gone
+            log.warning("%s-%d rejected the transaction marker of %s: it has a newer producer epoch", *where, name)
+        elif error is not ErrorCode.NONE and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # a deleted topic
             end.failed.append(where)
             return
         end.unwritten.discard(where)

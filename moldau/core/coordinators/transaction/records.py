@@ -1,9 +1,7 @@
-"""The records of transactions in `__transaction_state`: bytes to values and back.
+"""Encodes and decodes the records of `__transaction_state`.
 
-    key    | int16 type 0 | transactional id |
-    value  | int16 version | TransactionLogValue |      written in version 1, read in 0 and 1; null: the id expired
-
-What never lives here: what a record means for a transaction.
+key    | int16 type 0 | transactional id |
+value  | int16 version | TransactionLogValue |      written in version 1, read in 0 and 1; null: the id expired
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ _VALUE_PREFIX = _INT16.pack(VALUE_VERSION)
 
 
 def record(transactional_id: str, transaction: Transaction | None) -> StoredRecord:
-    """What is known of an id; None makes it forgotten."""
+    """The record for an id's metadata; a tombstone for None."""
     key = _KEY_PREFIX + codec.encoder(TransactionLogKey, 0)(TransactionLogKey(transactional_id))
     return StoredRecord(key, None if transaction is None else _value(transaction))
 
@@ -35,7 +33,7 @@ def _value(transaction: Transaction) -> bytes:
     topics: dict[str, list[int]] = {}
     for topic, partition in sorted(transaction.partitions):
         topics.setdefault(topic, []).append(partition)
-    # Kafka has no list for an id that is empty, and an empty list for one whose transaction has ended.
+    # Kafka writes null in the Empty state, and an empty list after a completed transaction.
     partitions = [PartitionsSchema(topic, indexes) for topic, indexes in topics.items()]
     message = TransactionLogValue(
         producer_id=transaction.producer_id,
@@ -61,13 +59,13 @@ def parse_key(key: bytes) -> str | None:
 
 
 def parse_value(value: bytes) -> Transaction:
-    """What is known of an id. Raises CorruptData."""
+    """Decode a value. Raises CorruptData."""
     version = _leading_int16(value)
     if not 0 <= version <= VALUE_VERSION:
-        raise CorruptData(f"a transaction's value of version {version}, the newest known is {VALUE_VERSION}")
+        raise CorruptData(f"unsupported transaction value version {version}, the newest known is {VALUE_VERSION}")
     message = codec.decoder(TransactionLogValue, version)(value, 2, len(value))[0]
     if message.transaction_status not in TransactionState.__members__.values():
-        raise CorruptData(f"a transaction cannot be in state {message.transaction_status}")
+        raise CorruptData(f"unknown transaction state {message.transaction_status}")
     return Transaction(
         producer_id=message.producer_id,
         epoch=message.producer_epoch,
@@ -86,6 +84,6 @@ def parse_value(value: bytes) -> Transaction:
 
 def _leading_int16(data: bytes) -> int:
     if len(data) < _INT16.size:
-        raise CorruptData(f"a record of transactions has at least 2 bytes, this one has {len(data)}")
+        raise CorruptData(f"a transaction record needs at least 2 bytes, but has {len(data)}")
     number: int = _INT16.unpack_from(data)[0]
     return number

@@ -1,9 +1,8 @@
 """One shard of the transaction coordinator: the transactional ids of one partition of `__transaction_state`.
 
-Decides requests and timers into records and answers, and replays records. An end is told in two steps: it is decided
-once its record is committed, which is when its markers may be written (`on_prepared`); whoever wrote them all says so
-by `completed`. What was prepared when a shard is loaded is told again, so markers may be written twice.
-What never lives here: the rules (`machine.py`), the markers, clocks, the wire.
+Turns requests and timers into records and replies, and replays records. A transaction ends in two steps: `on_prepared`
+is called once its PREPARE record is committed, and `completed` follows when all markers are written. Loading announces
+prepared transactions again, so a marker may be written twice.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ log = logging.getLogger("moldau.transactions")
 
 Waiter = Pending[Any]
 
-# Ids to look at in one go for those that expired, and the pause between two: many must not hold up the loop.
+# Ids per step of the expiry check, and the pause between steps, so that it does not block the event loop.
 IDS_CHECKED_AT_ONCE = 200
 CHECK_PAUSE_MS = 5
-# What a record may weigh: Kafka's default for max.message.bytes. Each partition that comes in writes all of them again.
+# The maximum record size: Kafka's default max.message.bytes. Each added partition rewrites the whole list.
 RECORD_BYTES_MAX = 1_048_588
 
 # When to ask again for the producer id that an abort needs.
@@ -41,27 +40,27 @@ _EXPIRY = ""  # the timer that looks for ids that expired: no transactional id i
 
 
 class Needs(Enum):
-    """An answer that is none yet: ask again, with what is needed."""
+    """A reply that tells the coordinator to retry with something that the shard lacks."""
 
     FRESH_ID = "a producer id"
 
 
 class Prepared(NamedTuple):
-    """An end that is decided and committed: these markers are due."""
+    """A transaction whose PREPARE record is committed, so its markers are due."""
 
     transactional_id: str
     producer_id: int
     epoch: int
     commit: bool
     partitions: frozenset[TopicPartition]
-    version: int = 0  # of the protocol by which it ended
+    version: int = 0  # of the transaction protocol
 
 
 class TransactionShard:
-    """Transactions by id.
+    """Transaction metadata by transactional id.
 
-    `abort_with_fresh_id` hears of a transaction that took too long where its abort takes a fresh producer id, and
-    calls `abort`. `id_expires_ms`: how long an id is remembered that nobody uses.
+    `abort_with_fresh_id` is called for a timed-out transaction whose abort needs a new producer id; it then calls
+    `abort`. `id_expires_ms`: how long an unused id is kept.
     """
 
     __slots__ = (
@@ -87,16 +86,16 @@ class TransactionShard:
         self._abort_with_fresh_id = abort_with_fresh_id
         self._id_expires_ms = id_expires_ms
         self._check_ms = check_ms  # how often to look for such ids
-        self._unchecked_ids: list[str] = []  # ids that this look for expired ones has still to see
+        self._unchecked_ids: list[str] = []  # the ids left in the current expiry check
         self._timers: Timers[str] = Timers()
-        # What is about to be appended, and replayed: the record does not keep all of it. One at a time: where the log
-        # refused it, the next takes its place.
+        # The metadata that is about to be appended and replayed, since its record omits some fields. It holds one
+        # entry, which the next one replaces if the log rejected it.
         self._decided: dict[str, Transaction] = {}
 
     # Requests
 
     def init(self, name: str, caller: Caller, timeout_ms: int, fresh_id: int, waiter: Waiter, now: Moment) -> Decision:
-        """A producer begins with the id `name`. The answer is a `Caller`, an ErrorCode or `Needs.FRESH_ID`."""
+        """Handle InitProducerId. Replies with a `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`."""
         out = Decision(only_records=True)
         old = self.transactions.get(name)
         if fresh_id == NO_ID and machine.needs_id(old, caller):
@@ -121,7 +120,7 @@ class TransactionShard:
         waiter: Waiter,
         now: Moment,
     ) -> Decision:
-        """Partitions come into the transaction. The answer is an ErrorCode, NONE among them."""
+        """Add partitions to the transaction. Replies with an ErrorCode."""
         out = Decision(after_commit=True, only_records=True)
         old = self.transactions.get(name)
         outcome = machine.add(old, caller, partitions, version, now.wall_ms)
@@ -138,7 +137,7 @@ class TransactionShard:
         return out
 
     def verify(self, name: str, caller: Caller, partitions: frozenset[TopicPartition], waiter: Waiter) -> Decision:
-        """Whether partitions are in the transaction. The answer has an ErrorCode for each."""
+        """Check whether partitions are in the transaction. Replies with an ErrorCode for each."""
         out = Decision(after_commit=True)
         out.reply(waiter, machine.verify(self.transactions.get(name), caller, partitions))
         return out
@@ -146,9 +145,9 @@ class TransactionShard:
     def end(
         self, name: str, caller: Caller, outcome: tuple[bool, int], fresh_id: int, waiter: Waiter, now: Moment
     ) -> Decision:
-        """The producer ends its transaction; `outcome`: whether it commits, and the protocol version.
+        """Handle EndTxn; `outcome` is (commit, transaction version).
 
-        The answer is the `Caller` to go on as, an ErrorCode or `Needs.FRESH_ID`.
+        Replies with the next `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`.
         """
         out = Decision(after_commit=True, only_records=True)
         commit, version = outcome
@@ -174,25 +173,25 @@ class TransactionShard:
         return out
 
     def describe(self, name: str, waiter: Waiter) -> Decision:
-        """The answer is a `Transaction`, or TRANSACTIONAL_ID_NOT_FOUND."""
+        """Replies with a `TransactionMetadata`, or TRANSACTIONAL_ID_NOT_FOUND."""
         out = Decision(after_commit=True)
         out.reply(waiter, self.transactions.get(name, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND))
         return out
 
     def list_all(self, waiter: Waiter) -> Decision:
-        """The answer is a dictionary of all transactions by id."""
+        """Replies with all transactions by id."""
         out = Decision(after_commit=True)
         out.reply(waiter, dict(self.transactions))
         return out
 
     def _store(self, name: str, new: Transaction, out: Decision) -> bool:
-        """Have `new` appended; False where more partitions come in than a record can hold.
+        """Add the record for `new`; False if an ongoing transaction has too many partitions for one record.
 
-        The end of a transaction may be some bytes longer than its last addition, and has to be stored.
+        Other states are not limited: a PREPARE record may be a few bytes longer than the last one, and must be stored.
         """
         entry = record(name, new)
         if new.state is TransactionState.ONGOING and len(entry.value or b"") > RECORD_BYTES_MAX:
-            log.warning("transaction %s cannot have %d partitions: no record holds them", name, len(new.partitions))
+            log.warning("transaction %s cannot have %d partitions: too many for one record", name, len(new.partitions))
             return False
         out.records.append(entry)
         self._decided = {name: new}
@@ -210,7 +209,7 @@ class TransactionShard:
         return self._timers.next_deadline_ms()
 
     def expire(self, now: Moment) -> Decision | None:
-        """Carry out one due timer; None when nothing is due."""
+        """Run one due timer; None if none is due."""
         name = self._timers.pop_due(now.monotonic_ms)
         if name is None:
             return None
@@ -230,7 +229,7 @@ class TransactionShard:
         return out
 
     def abort(self, name: str, late: Transaction, fresh_id: int, now: Moment) -> Decision:
-        """Abort `late`, which took too long, unless it has ended meanwhile."""
+        """Abort the timed-out transaction `late`, unless it has ended meanwhile."""
         out = Decision()
         known = self.transactions.get(name)
         if known is not None and known.state is TransactionState.ONGOING and known.start_ms == late.start_ms:
@@ -238,7 +237,7 @@ class TransactionShard:
         return out
 
     def _expire_ids(self, now: Moment, out: Decision) -> None:
-        """Forget ids that nobody uses, a few at a time."""
+        """Delete unused ids, a few at a time."""
         if not self._unchecked_ids:
             self._unchecked_ids = list(self.transactions)
         latest = now.wall_ms - self._id_expires_ms
@@ -252,17 +251,17 @@ class TransactionShard:
     # The log
 
     def load(self, batch: bytes) -> int:
-        """Replay one stored batch; returns how many records it held. What cannot be read is reported and left out."""
+        """Replay one stored batch and return its record count. Unreadable data is logged and skipped."""
         try:
             contents = read(batch)
         except CorruptData as error:
-            log.error("a batch of transactions cannot be read and is left out: %s", error)
+            log.error("skipping an unreadable batch of __transaction_state: %s", error)
             return 0
         for pair in () if contents.is_control else contents.pairs:
             try:
                 self.replay(StoredRecord(*pair))
             except CorruptData as error:
-                log.error("a record of transactions cannot be read and is left out: %s", error)
+                log.error("skipping an unreadable record of __transaction_state: %s", error)
         return len(contents.pairs)
 
     def replay(self, record: StoredRecord) -> None:
@@ -277,20 +276,20 @@ class TransactionShard:
         self.transactions[name] = parse_value(record.value) if decided is None else decided
 
     def loaded(self, now: Moment) -> Decision:
-        """Everything stored was replayed: what was prepared is told again, and time counts for what is open."""
+        """Loading is complete: announce prepared transactions again, and start the timeouts of ongoing ones."""
         out = Decision(after_commit=True)
         self._timers.set(_EXPIRY, now.monotonic_ms + self._check_ms)
         for name, known in self.transactions.items():
             if known.state in PREPARED:
                 self._announce(_prepared(name, known), out)
             elif known.state is TransactionState.ONGOING:
-                # Where it began another broker's clock may have been ahead: it must not stay open for that long.
+                # Capped at the timeout: the clock of the broker where it started may have been ahead.
                 left_ms = min(max(0, known.start_ms + known.timeout_ms - now.wall_ms), known.timeout_ms)
                 self._timers.set(name, now.monotonic_ms + left_ms)
         return out
 
     def unload(self) -> list[Waiter]:
-        """Give up; nobody waits in here: every answer leaves with its record."""
+        """No request waits in this shard: every reply is sent with its record."""
         return []
 
 

@@ -1,4 +1,4 @@
-"""The states of a transactional id, and the one table of which may follow which. Kafka's numbers and names."""
+"""The states of a transactional id and their valid transitions, with Kafka's numbers and names."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class TransactionState(IntEnum):
-    """As it is stored."""
+    """The values are stored."""
 
     EMPTY = 0
     ONGOING = 1
@@ -14,7 +14,7 @@ class TransactionState(IntEnum):
     PREPARE_ABORT = 3
     COMPLETE_COMMIT = 4
     COMPLETE_ABORT = 5
-    DEAD = 6  # its id expired: a tombstone is on its way
+    DEAD = 6  # the id expired, and its tombstone is being written
     PREPARE_EPOCH_FENCE = 7  # the coordinator raises the epoch to abort; never stored
 
     @property

@@ -1,1 +1,1 @@
-"""One API, one file; `registry.load()` finds them all."""
+"""The request handlers, one file per API. The registry imports every module here; shared code is in `common`."""

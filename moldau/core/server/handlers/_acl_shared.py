@@ -1,4 +1,4 @@
-"""What the handlers of access control entries share."""
+"""Shared by the ACL handlers."""
 
 from __future__ import annotations
 
@@ -11,12 +11,11 @@ NO_AUTHORIZER = Refusal(ErrorCode.SECURITY_DISABLED, "No Authorizer is configure
 
 
 def known(resource: int, pattern: int, operation: int, permission: int) -> bool:
-    """Whether all numbers are said: Kafka does not read a request where one is 0, its word for unknown."""
+    """Whether no field is 0 (UNKNOWN). Kafka does not parse a request that has one."""
     return 0 not in (resource, pattern, operation, permission)
 
 
 def filter_of(wire: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    """A filter as requests hold it."""
     return AclFilter(
         wire.resource_type_filter,
         wire.resource_name_filter,

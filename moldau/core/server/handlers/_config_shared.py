@@ -1,7 +1,7 @@
-"""What AlterConfigs and IncrementalAlterConfigs have in common: who judges a resource, in which order it is answered.
+"""Shared by AlterConfigs and IncrementalAlterConfigs: where each resource is validated and applied.
 
-Broker resources are judged here first, by the broker that is meant; loggers are changed here and kept nowhere; all
-else is the active controller's, which may be another node.
+Broker resources are first validated here, by the broker they name. Logger levels are changed here and not persisted.
+Everything else goes to the active controller, which may be another node.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _KEPT = frozenset({ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_
 
 
 def alter(ctx: Context, request: Any, alterations: Sequence[Alteration], version: int) -> Pending[list[Outcome]]:
-    """One outcome for each, in the order asked, once what was altered is committed."""
+    """One outcome per alteration, in request order, once the changes are committed."""
     validate_only = request.validate_only
     outcomes: list[Outcome] = form_problem(alterations)
     left: list[int] = []
@@ -55,7 +55,7 @@ def alter(ctx: Context, request: Any, alterations: Sequence[Alteration], version
 
 
 def _outcomes(wanted: Sequence[Alteration], response: Any) -> list[Outcome]:
-    """What another node decided, in the order asked."""
+    """The outcomes from a forwarded request's response, in request order."""
     codes = {(each.resource_type, each.resource_name): each for each in response.responses}
     found = [codes.get((each.resource_type, each.name)) for each in wanted]
     return [
@@ -69,7 +69,7 @@ def _outcomes(wanted: Sequence[Alteration], response: Any) -> list[Outcome]:
 
 
 def answered(alteration: Alteration, outcome: Outcome) -> tuple[int, str | None, int, str]:
-    """Code, text, type and name, as both answers have them."""
+    """Error code, message, resource type and name, as both responses hold them."""
     if outcome is None:
         return ErrorCode.NONE, None, alteration.resource_type, alteration.name
     return outcome.code, outcome.message, alteration.resource_type, alteration.name
@@ -78,7 +78,7 @@ def answered(alteration: Alteration, outcome: Outcome) -> tuple[int, str | None,
 def _judged_here(ctx: Context, alteration: Alteration, *, validate_only: bool) -> Outcome:
     kind = alteration.resource_type
     if kind == ResourceType.BROKER and (ctx.forwarded or ctx.at_controller):
-        return None  # the broker that is meant has judged it, or nobody does: it may not run
+        return None  # the named broker has validated it, or is skipped because it may be down
     if kind == ResourceType.BROKER:
         config, view = ctx.config, ctx.config_view
         found = dynamic.alteration_problem(ctx.image, alteration, view.options, config.node_id, config.log_dirs)
@@ -94,7 +94,7 @@ def _judged_here(ctx: Context, alteration: Alteration, *, validate_only: bool) -
 
 
 def _say(ctx: Context, alteration: Alteration) -> None:
-    """In the log: what is kept but changes nothing."""
+    """Warn about settings that are stored but have no effect."""
     if alteration.resource_type == ResourceType.TOPIC:
         named = {name: text for name, op, text in alteration.changes if op in (Op.SET, Op.APPEND) and text is not None}
         idle = not_acted_on(named)

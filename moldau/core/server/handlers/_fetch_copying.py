@@ -1,10 +1,7 @@
-"""Fetch of a follower that has everything so far of the one partition that is written to: the short way.
+"""Fast path for a caught-up follower's fetch when only one partition is being written to.
 
-Each record that a producer has acknowledged by all replicas is such a request from every follower, and an answer to it.
-The long way (`_fetch_session.py`) reads the partition twice for them, and makes a dozen objects.
-
-Lives here: when a request and its answer may go the short way, which is all that this decides. In every other case the
-long way does, and gives the same answers.
+Every acks=all record causes one such fetch from each follower. The general path reads the partition twice for it and
+creates a dozen objects. Whenever a condition here fails, the general path takes over and gives the same response.
 """
 
 from __future__ import annotations
@@ -34,11 +31,11 @@ from moldau.core.server.handlers._fetch_session import (
     SessionReading,
 )
 
-COPY_MAX = 64 * KIB  # bytes of records that are copied into the answer; more leave straight from the file
+COPY_MAX = 64 * KIB  # bytes of records to copy into the response; larger ones are sent from the file
 
 
 def go_on(ctx: Context, request: SingleFetch, version: int) -> CopyPending | None:
-    """What waits for the next records, or None where the long way is to be gone; then nothing has changed."""
+    """Park the fetch until the next records arrive; None, with nothing changed, if it needs the general path."""
     services = ctx.services
     sessions = services.fetch_sessions
     session = sessions.resume(request.session_id, request.session_epoch, by_id=True)
@@ -75,13 +72,13 @@ def go_on(ctx: Context, request: SingleFetch, version: int) -> CopyPending | Non
 
 
 def _alone_due(session: FetchSession, part: SessionPartition) -> bool:
-    """Whether no other partition of the session has news."""
+    """Whether no other partition of the session has changes."""
     due = session.due
     return not due or (len(due) == 1 and part in due)
 
 
 def _is_plain(partition: Replica | None, leader_epoch: int) -> bool:
-    """Whether a partition is led here in that epoch, and nothing keeps its followers from reading on."""
+    """Whether this broker leads the partition in that epoch, and nothing blocks its followers."""
     return (
         type(partition) is Partition
         and partition.leader_epoch == leader_epoch
@@ -127,7 +124,6 @@ class CopyPending(SessionPending):
             session.waiter = None
 
     def moved(self, part: SessionPartition) -> None:
-        """See `SessionWaiter`."""
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:
             answer = self._records()
@@ -155,7 +151,7 @@ class CopyPending(SessionPending):
         return Reading(self._ctx, self._request.whole(), self._version)
 
     def _records(self) -> SingleFetched | None:
-        """The answer, if it is some new records and nothing else."""
+        """The response, if it consists only of new records."""
         session, part = self._session, self._part
         partition, asked = part.partition, part.asked
         if not _alone_due(session, part) or not _is_plain(partition, asked.current_leader_epoch):
@@ -172,7 +168,7 @@ class CopyPending(SessionPending):
 
 
 def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Buffer] | None:
-    """What is written from `offset` on, in pieces; None if it is not a little that can be read at once."""
+    """The records written from `offset` on; None unless they are small and can be read at once."""
     newest = log.newest_from(offset)
     if newest is not None and sum(map(len, newest)) <= bytes_max:
         return newest
@@ -185,12 +181,11 @@ def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Bu
         finally:
             found.release()
     except (OSError, CorruptData):
-        return None  # the long way finds it too, and tells
+        return None  # the general path hits the same error and reports it
 
 
 def _ring_at(ctx: Context, session: FetchSession, at_ms: int) -> None:
-    """Have the session's fetch that waits then answered. Each one is over long before its time, and the next one waits:
-    one timer looks after all of them, and is set again when it rings."""
+    """Set the session's timer. Its fetches usually complete early, so they share one that is re-armed as it fires."""
     session.rings_ms = at_ms
     wait_ms = at_ms - ctx.services.replicas.now_ms
     ctx.services.loop.call_later(max(wait_ms, 1) / 1000, _ring, ctx, session, at_ms)

@@ -1,8 +1,4 @@
-"""What a Fetch may read now, and the wait until there is more; without a session.
-
-Lives here: one pass over the asked partitions (`Reading`), and who waits for another (`FetchPending`). What a
-session adds is in `_fetch_session.py`; versions and behaviour are said in `fetch.py`.
-"""
+"""Reads the partitions of a Fetch request, and parks a sessionless fetch until there is enough data."""
 
 from __future__ import annotations
 
@@ -45,17 +41,17 @@ READ_COMMITTED = 1
 
 WEIGHT_EACH = 400  # bytes of memory that one partition of a waiting request takes
 
-# A reader that waits for less than HURRY_MS may come right behind a producer with acks=1, whose records are written and
-# not synced yet. It gets them, if the sync takes no longer than SYNC_WAIT_MS.
+# A fetch that waits less than HURRY_MS may directly follow an acks=1 produce whose records are not synced yet. It gets
+# them if the sync takes at most SYNC_WAIT_MS.
 HURRY_MS = 100
 SYNC_WAIT_MS = 1000
 
-# Who wants more than a byte is in no hurry: so often at most its partitions are looked at again.
+# The minimum interval between re-checks of a fetch with min_bytes > 1.
 LOOK_INTERVAL_S = 0.005
 
 
 def name_once(request: FetchRequest) -> None:
-    """A partition that is named twice is answered once, in its first place, and its last position counts."""
+    """Deduplicate partitions: each keeps its first place in the request and its last fetch offset."""
     topics = request.topics
     if len(topics) > 1 and len({(topic.topic, topic.topic_id) for topic in topics}) < len(topics):
         last = {(topic.topic, topic.topic_id, part.partition): part for topic in topics for part in topic.partitions}
@@ -71,7 +67,7 @@ def name_once(request: FetchRequest) -> None:
 
 
 class Reading:
-    """One pass over the asked partitions: what may be read now."""
+    """One pass over the requested partitions."""
 
     __slots__ = (
         "_bytes_max",
@@ -97,18 +93,18 @@ class Reading:
         self._bytes_max = min(request.max_bytes, ctx.services.config.fetch_max_bytes)
         self.bytes_min = min(request.min_bytes, self._bytes_max)
         follower = request.replica_id
-        self.follower = follower if follower >= 0 else request.replica_state.replica_id  # who copies; -1: nobody
-        self.positions_count = False  # a follower's: they say what it has, once for each request
-        self.unheard = False  # one of them lies behind what is written here, and cannot count yet
+        self.follower = follower if follower >= 0 else request.replica_state.replica_id  # -1 for a consumer
+        self.positions_count = False  # whether the fetch offsets update the follower's state: once per request
+        self.unheard = False  # a fetch offset is beyond the written offset, and cannot count yet
         self.response = FetchResponse()
-        self.partitions: dict[Replica, FetchPartition] = {}  # those that bytes may come of
+        self.partitions: dict[Replica, FetchPartition] = {}  # those that may yield records
         self.size = 0
         self.syncing = False  # some partition has written records that cannot be read before they are synced
         self.enough = False
         self._max_wait_ms = request.max_wait_ms
 
     def read(self) -> None:
-        """Fill `response`; `enough` says whether it may leave at once."""
+        """Fill `response`; `enough` tells whether it can be sent at once."""
         replicas = self.ctx.services.replicas
         authorizer = self.ctx.services.authorizer
         by_id = self.version >= TOPIC_IDS_SINCE
@@ -131,7 +127,7 @@ class Reading:
         self.enough = failed or self.size >= self.bytes_min
 
     def readable(self, partition: Replica) -> int:
-        """Up to where this reader may read."""
+        """The offset up to which this client may read."""
         if self.follower >= 0:
             return -1 if self._held_back(partition) else partition.log.written_offset
         if self.request.isolation_level == READ_COMMITTED:
@@ -139,18 +135,18 @@ class Reading:
         return partition.high_watermark
 
     def may_read(self, topic: str, topic_id: bytes) -> bool:
-        """Whether who asks is allowed to; to be asked where somebody decides about that."""
+        """Whether the client is authorized. Call it only if there is an authorizer."""
         return may_read(self.ctx, topic, topic_id, follower=self.follower >= 0)
 
     @property
     def wait_ms(self) -> int:
-        """For how long it may wait: its client renews its session behind it, in time."""
+        """The maximum wait, shortened so that the client can re-authenticate in time."""
         authentication = self.ctx.authentication
         asked_ms = self._max_wait_ms
         return asked_ms if authentication is None else authentication.bounded(asked_ms)
 
     def wait_for_sync(self) -> None:
-        """A reader in a hurry that would get nothing waits for the records that are being synced."""
+        """Let a fetch with a short wait and no data wait for the records that are being synced."""
         in_a_hurry = self._max_wait_ms < HURRY_MS or self.bytes_min <= 0
         if in_a_hurry and not self.size:
             self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
@@ -162,7 +158,7 @@ class Reading:
         return fresh
 
     def measure(self, partition: Replica, part: FetchPartition) -> int:
-        """How many bytes one partition would give by itself now; -1 if it fails."""
+        """The bytes that this partition alone would return now; -1 if it ends the wait."""
         if partition.closed:
             return -1
         answer = Reading(self.ctx, self.request, self.version).read_partition(partition, part)
@@ -174,7 +170,7 @@ class Reading:
         return size
 
     def forget(self) -> None:
-        """Keep the question only: let go of the answer and its slices."""
+        """Drop the response and release its file slices; keep the request."""
         for topic in self.response.responses:
             for part in topic.partitions:
                 if part.records:
@@ -182,7 +178,7 @@ class Reading:
         self.response = FetchResponse()
 
     def _add_last(self, unknown: list[FetchableTopicResponse]) -> None:
-        """Unknown partitions stand behind all others; neighbours of one topic stand together."""
+        """Append unknown partitions after all others, merging adjacent entries of one topic."""
         responses = self.response.responses
         for answers in unknown:
             last = responses[-1] if responses else None
@@ -192,7 +188,7 @@ class Reading:
                 responses.append(answers)
 
     def _read_topic(self, topic: FetchTopic, hosted: list[Hosted], unknown: list[FetchableTopicResponse]) -> bool:
-        """Whether one of them failed in a way that ends the wait."""
+        """Read one topic; return whether a partition's result ends the wait."""
         answers = FetchableTopicResponse(topic.topic, topic.topic_id)
         absent: list[PartitionData] = []
         failed = False
@@ -219,7 +215,7 @@ class Reading:
         return failed
 
     def read_partition(self, partition: Replica, part: FetchPartition) -> PartitionData:
-        """What one partition gives, as one more of this answer."""
+        """Read one partition, within the remaining size limit of the response."""
         epoch = part.current_leader_epoch
         if epoch != partition.leader_epoch and epoch != UNCHECKED:
             return self._wrong_epoch(partition, epoch)
@@ -258,7 +254,7 @@ class Reading:
             if known < 0:
                 return refused(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
             if known < part.last_fetched_epoch or end_offset < part.fetch_offset:
-                # The reader's last batch is not of this log (KIP-595): say where both still agree.
+                # The fetcher's log has diverged (KIP-595): return the last offset that both share.
                 answer.diverging_epoch = EpochEndOffset(known, end_offset)
                 answer.aborted_transactions = None
                 return answer
@@ -311,7 +307,7 @@ class Reading:
         return replaceable and damage.start <= offset < damage.end
 
     def _among_replicas(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
-        """What other replicas mean for the answer: a follower that is none, or a consumer that has a closer one."""
+        """An early result: an error for an unknown follower, or a preferred read replica for a consumer."""
         if self.follower < 0:
             return self._closer_replica(partition, part) if self.request.rack_id else None
         unknown = self._hear_follower(partition, part)
@@ -324,7 +320,7 @@ class Reading:
         return throttle is not None and throttle.exceeded(self.ctx.services.replicas.now_ms)
 
     def count_copied(self, partition: Replica, size: int) -> None:
-        """A follower gets so many bytes of a partition."""
+        """Count replicated bytes against the replication throttle."""
         peers = self.ctx.services.replicas.peers
         throttle = None if peers is None else peers.throttle_of(partition, self.follower)
         if throttle is not None:
@@ -348,7 +344,7 @@ class Reading:
         )
 
     def _hear_follower(self, partition: Replica, part: FetchPartition) -> ErrorCode | None:
-        """Note how far a follower is; an error for a broker that the partition does not belong on."""
+        """Record a follower's fetch offset; an error if that broker is not a replica of the partition."""
         in_sync = partition.in_sync
         if not isinstance(partition, Partition) or in_sync is None or self.follower not in in_sync.followers:
             # It may know a newer assignment than we do.
@@ -365,7 +361,7 @@ class Reading:
             epoch, end_offset = part.last_fetched_epoch, offset
             if epoch >= 0:
                 epoch, end_offset = log.end_offset_for(epoch, partition.leader_epoch)
-            if epoch == part.last_fetched_epoch and offset <= end_offset:  # else its log is another one
+            if epoch == part.last_fetched_epoch and offset <= end_offset:  # else its log has diverged
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
         elif log.written_offset < offset <= log.end_offset:  # both had it from the last leader
@@ -380,7 +376,7 @@ class Reading:
         return answer
 
     def copy_here(self, topic: str, topic_id: bytes, index: int) -> Replica | None:
-        """The partition as this broker copies it from its leader: consumers may read it here (KIP-392)."""
+        """The local follower replica of the partition, which consumers may fetch from (KIP-392)."""
         followed = self.ctx.services.replicas.followed
         if not followed or self.follower >= 0 or self.version < RACK_SINCE:
             return None
@@ -390,13 +386,13 @@ class Reading:
         return followed.get((topic_id, index))
 
     def elsewhere(self, topic: str, topic_id: bytes, index: int) -> PartitionData:
-        """The answer for a partition of ours that another broker leads, or nobody."""
+        """The result for a partition that this broker does not lead."""
         answer = refused(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self._hint(answer, self.ctx.leader_of(topic, topic_id, index))
         return answer
 
     def _hint(self, answer: PartitionData, leader: tuple[int, int]) -> None:
-        """Say who leads, and where it is (KIP-951)."""
+        """Add the current leader and its endpoint (KIP-951)."""
         if self.version < LEADER_HINT_SINCE:
             return
         answer.current_leader = LeaderIdAndEpoch(*leader)
@@ -405,10 +401,9 @@ class Reading:
 
 
 class FetchPending(Pending[FetchResponse]):
-    """A fetch that waits for bytes. It keeps the question, and how much each partition that moved would give.
+    """A sessionless fetch that waits for data. It tracks the bytes available in each partition that changed.
 
-    A request may name a hundred thousand partitions: only what moved is looked at, and all of them once, for
-    the answer.
+    A request may name 100,000 partitions, so only changed ones are checked. All are read once more for the response.
     """
 
     __slots__ = ("_finish", "_look", "_loop", "_moved", "_patient", "_reading", "_sizes", "_timer")
@@ -416,7 +411,7 @@ class FetchPending(Pending[FetchResponse]):
     def __init__(
         self, reading: Reading, loop: asyncio.AbstractEventLoop, finish: Callable[[Reading], None] | None
     ) -> None:
-        """`finish` is called with the last pass, before its answer leaves."""
+        """`finish` is called with the last pass, before its response is sent."""
         super().__init__(self._leave)
         self._finish = finish
         self.weight += WEIGHT_EACH * sum(len(topic.partitions) for topic in reading.response.responses)
@@ -436,7 +431,7 @@ class FetchPending(Pending[FetchResponse]):
         self._timer = loop.call_later(reading.wait_ms / 1000, self._answer)
 
     def advanced(self, partition: Replica) -> None:
-        """More may be readable in `partition` now, or less."""
+        """The readable range of `partition` has changed."""
         if self.done:
             return
         if not self._patient:
@@ -449,7 +444,7 @@ class FetchPending(Pending[FetchResponse]):
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._look_again)
 
     def committed(self) -> None:
-        """Without a session every answer names the high watermark."""
+        """Nothing to do: without a session every response contains the high watermark."""
 
     def _look_again(self) -> None:
         self._look = None
@@ -465,7 +460,7 @@ class FetchPending(Pending[FetchResponse]):
             self._answer()
 
     def _answer(self) -> None:
-        """There is enough, or something failed, or time is up."""
+        """Respond: there is enough data, an error, or the wait is over."""
         if not self.done:
             self._leave()
             reading = self._reading.again()
@@ -488,7 +483,7 @@ def ends_wait(partition: Replica, part: FetchPartition) -> bool:
 
 
 def must_leave(answer: PartitionData) -> bool:
-    """Whether the reader has to hear this at once, however long it would wait for records."""
+    """Whether this result must be sent at once, whatever max_wait_ms is."""
     return bool(answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0)
 
 

@@ -1,9 +1,7 @@
-"""Fetch within a session (KIP-227): what is due is read, and what the reader knows already is left out.
+"""Incremental fetch sessions (KIP-227): opens, continues and closes them, and parks their fetches.
 
-Lives here: how a request makes, goes on with or ends a session, and the wait of an incremental fetch. Which
-partitions are due, and what a reader was told, is `core.replication.fetch_sessions`'s; reading `_fetch_reading.py`'s.
-
-A request costs what it names and what happened, not what its session holds: a quiet partition is not looked at.
+Only due partitions (named in the request, or changed) are read, and unchanged results are omitted. So an idle partition
+costs nothing, however large the session. The sessions themselves are in `moldau.core.replication.fetch_sessions`.
 """
 
 from __future__ import annotations
@@ -40,14 +38,14 @@ from moldau.core.server.handlers._fetch_reading import (
     refused,
 )
 
-GATHERING_TURNS = 8  # of the loop, at most, before a follower gets records: some ten microseconds each
-ALONE_MAX = 4  # so many answers without company, and the next ones leave at once
-ALONE_TRIES = 31  # but each so many-th looks again; odd, so as not to meet the second of a pair each time
+GATHERING_TURNS = 8  # loop iterations (tens of microseconds each) that a follower's response may wait
+ALONE_MAX = 4  # after this many responses that gathered nothing, stop waiting
+ALONE_TRIES = 31  # but try again every so many responses; odd, so that it does not always hit the second of a pair
 WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request takes
 
 
 def in_session(ctx: Context, request: FetchRequest, version: int) -> Any:
-    """The answer, or None for a request that is to be read like one without a session."""
+    """The response, or None if the request is to be handled as a full fetch."""
     sessions = ctx.services.fetch_sessions
     epoch = request.session_epoch
     if epoch in (FULL_EPOCH, FINAL_EPOCH):
@@ -58,15 +56,15 @@ def in_session(ctx: Context, request: FetchRequest, version: int) -> Any:
     session = sessions.resume(request.session_id, epoch, by_id=version >= TOPIC_IDS_SINCE)
     if not isinstance(session, FetchSession):
         return FetchResponse(error_code=session)
-    if session.owner != ctx.principal:  # found by trying: the answer would name its topics
+    if session.owner != ctx.principal:  # a guessed session id must not reveal another client's topics
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     if session.waiter is not None and session.follower >= 0:
-        session.waiter.answer()  # it copies more partitions now, and waits for its answers in order
+        session.waiter.answer()  # it follows more partitions now, and expects its responses in order
     elif session.waiter is not None:
         session.waiter.replaced()
     now_ms = ctx.services.replicas.now_ms
     if not sessions.update(session, request.topics, request.forgotten_topics_data, now_ms):
-        # Emptied, it is no session any more. One that became too large begins anew, if there is room then.
+        # An emptied session ends. One that grew too large starts over, if the cache has room.
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
     session.epoch = next_epoch(epoch)
     session.registered_as(request.replica_state.replica_epoch)
@@ -79,7 +77,7 @@ def in_session(ctx: Context, request: FetchRequest, version: int) -> Any:
 
 
 def open_session(reading: Reading) -> None:
-    """Make what was read, and is about to be answered, the beginning of a session, if there is room for one."""
+    """Open a session for a full fetch that is about to be answered, if the cache has room."""
     response, request = reading.response, reading.request
     asked = {
         (topic.topic, topic.topic_id, part.partition): part for topic in request.topics for part in topic.partitions
@@ -107,7 +105,7 @@ def _name_of(ctx: Context, topic_id: bytes) -> str:
 
 
 class SessionReading:
-    """One pass over what is due in a session."""
+    """One pass over the due partitions of a session."""
 
     __slots__ = ("answers", "enough", "reading", "session")
 
@@ -118,11 +116,10 @@ class SessionReading:
         self.enough = False
 
     def look(self) -> None:
-        """Read what is due; `enough` says whether the answer may leave at once."""
+        """Read the due partitions; `enough` tells whether the response can be sent at once."""
         session, reading, answers = self.session, self.reading, self.answers
-        if (
-            reading.follower != session.follower or reading.request.max_bytes < 0
-        ):  # wrong as a whole, not for what is due only
+        # These affect every partition, not only the due ones.
+        if reading.follower != session.follower or reading.request.max_bytes < 0:
             session.due = dict.fromkeys(session.partitions.values())
         unknown: list[tuple[SessionPartition, PartitionData]] = []
         failed = False
@@ -152,7 +149,7 @@ class SessionReading:
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
 
     def finish(self) -> FetchResponse:
-        """The answer: what the reader has to hear."""
+        """Build the response from the partitions that have something new."""
         session, response = self.session, self.reading.response
         response.session_id = session.id
         responses = response.responses
@@ -174,21 +171,21 @@ class SessionReading:
         return fresh
 
     def forget(self) -> None:
-        """Keep the question only: let go of the answers and their slices."""
+        """Drop the results and release their file slices; keep the request."""
         for _, answer in self.answers:
             if answer.records:
                 answer.records.release()
         self.answers = []
 
     def _find(self, part: SessionPartition) -> tuple[bool, PartitionData]:
-        """Look for a partition that was not there, or is there no more: whether it is known, and its answer."""
+        """Look up a partition that was missing or closed; return whether it is known, and its result."""
         reading, index = self.reading, part.asked.partition
         replicas = reading.ctx.services.replicas
         part.partition = None
         by_id = self.session.by_id
         hosted = replicas.by_id.get(part.topic_id) if by_id else replicas.by_name.get(part.topic)
         if hosted is None:
-            if 0 <= index < len(replicas.by_name.get(part.known_as, ())):  # deleted and made anew since
+            if 0 <= index < len(replicas.by_name.get(part.known_as, ())):  # deleted and recreated since
                 return True, refused(index, ErrorCode.INCONSISTENT_TOPIC_ID)
             was_there = not by_id or part.known_as
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if was_there else ErrorCode.UNKNOWN_TOPIC_ID
@@ -201,7 +198,7 @@ class SessionReading:
         if partition is None:
             return True, reading.elsewhere(part.topic, part.topic_id, index)
         part.partition = partition
-        # A follower may have asked before this broker knew that it leads: its position was not heard yet.
+        # The follower may have fetched before this broker became the leader, so its offset is not recorded yet.
         counted, reading.positions_count = reading.positions_count, True
         answer = reading.read_partition(partition, part.asked)
         reading.positions_count = counted
@@ -209,7 +206,7 @@ class SessionReading:
 
 
 class SessionPending(Pending[FetchResponse | SingleFetched]):
-    """An incremental fetch that waits for bytes: the session's partitions tell it when they move."""
+    """An incremental fetch that waits for data. The session's partitions notify it when they change."""
 
     __slots__ = (
         "_gathering",
@@ -246,7 +243,6 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
         self._timer = loop.call_later(reading.wait_ms / 1000, self.answer)
 
     def moved(self, part: SessionPartition) -> None:
-        """See `SessionWaiter`."""
         if not self._patient:
             partition, asked = part.partition, part.asked
             if ends_wait(partition, asked):
@@ -272,10 +268,10 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._look_again)
 
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
-        """Answer a follower once no more records are on their way into the file.
+        """Respond to a follower once no more records are waiting to be written.
 
-        Each answer costs three nodes more than the records in it, and many producers send at the same time. A lone one
-        would only wait: see `ALONE_MAX`.
+        A response costs three nodes more than the records in it, so batching helps with concurrent producers. A single
+        producer would only be delayed: see `ALONE_MAX`.
         """
         if turns and log.end_offset > log.written_offset:
             self._loop.call_soon(self._gather, log, first_end, turns - 1)
@@ -299,13 +295,12 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
             self.answer()
 
     def replaced(self) -> None:
-        """See `SessionWaiter`."""
         self._leave()
         code, session_id = ErrorCode.INVALID_FETCH_SESSION_EPOCH, self._session.id
         self.complete(FetchResponse(error_code=code, session_id=session_id))
 
     def answer(self) -> None:
-        """There is enough, something failed, time is up, or the session ends."""
+        """Respond: there is enough data, an error, the wait is over, or the session ends."""
         if not self.done:
             self._leave()
             self.complete(self._read())

@@ -1,4 +1,4 @@
-"""What the handlers of groups share."""
+"""Shared by the handlers that call a coordinator."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from moldau.core.coordinators.waiting import mapped
 T = TypeVar("T")
 R = TypeVar("R")
 
-# Without an authorizer: all that may be done with a group (a bit per Kafka's AclOperation code).
+# The authorized operations on a group without an authorizer (one bit per AclOperation code).
 GROUP_OPERATIONS = 3400
 
 
 def answered(
     answer: T | ErrorCode | Pending[T | ErrorCode], accepted: Callable[[T], R], refused: Callable[[ErrorCode], R]
 ) -> R | Pending[R]:
-    """The response to what the coordinator answers, now or later."""
+    """Map a coordinator's result or error code to a response, now or once it is complete."""
 
     def respond(value: T | ErrorCode) -> R:
         return refused(value) if isinstance(value, ErrorCode) else accepted(value)

@@ -1,4 +1,4 @@
-"""Requests that ask for the same thing again and again. Each is answered, as by Kafka, up to a bound."""
+"""Limits duplicate names in a request. Up to the limit each duplicate is answered, as in Kafka."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ REPEATS_MAX = 10
 
 
 def refuse_repeats(names: Collection[Hashable]) -> None:
-    """To be called where a short name asks for much: a small request must not have an answer of gigabytes.
+    """Raise CloseConnection if `names` has more than `REPEATS_MAX` duplicates.
 
-    Raises CloseConnection where more than `REPEATS_MAX` of `names` stood there before.
+    Call it where a short name has a large result, so that a small request cannot cause gigabytes of response.
     """
     if len(names) > REPEATS_MAX and len(names) - len(set(names)) > REPEATS_MAX:
-        raise CloseConnection(f"a request that names {len(names)} things, but only {len(set(names))} different ones")
+        raise CloseConnection(f"too many duplicates in a request: {len(names)} names, {len(set(names))} distinct")

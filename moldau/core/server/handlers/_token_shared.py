@@ -1,4 +1,4 @@
-"""What the handlers of delegation tokens share."""
+"""Shared by the delegation token handlers."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from moldau.core.server.peer import ANONYMOUS
 
 R = TypeVar("R")
 
-NO_TIME = -1  # where a refusal has a time
-REQUESTER_SINCE = 3  # the version from which on answers say who asked for a token
+NO_TIME = -1  # the timestamps of an error response
+REQUESTER_SINCE = 3  # responses include the token's requester
 
 
 def refusal(ctx: Context) -> ErrorCode:
-    """Why this connection may ask nothing about tokens: a token makes no tokens, nor does anybody unknown."""
+    """The error for a connection that may not use the token APIs: anonymous, or authenticated by a token."""
     if ctx.principal == ANONYMOUS or ctx.by_token:
         return ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
     return ErrorCode.NONE
@@ -32,14 +32,14 @@ def split(principal: str) -> tuple[str, str]:
 
 
 def requester(principal: str, version: int) -> tuple[str, str]:
-    """Who asked for a token, where an answer has a place for it."""
+    """The requester's principal type and name, if this version has the fields."""
     return split(principal) if version >= REQUESTER_SINCE else ("", "")
 
 
 def changed(
     ctx: Context, response: Callable[[int, int], R], change: Callable[[DelegationTokens], Pending[int | Refusal]]
 ) -> R | Pending[R]:
-    """The response to what gives a token another end: an error code, and when it expires now."""
+    """Renew or expire a token; `response` is called with the error code and the new expiry time."""
     code = refusal(ctx)
     if code:
         return response(code, NO_TIME)

@@ -1,4 +1,4 @@
-"""AddOffsetsToTxn v0-4: a transaction is about to commit positions of a group, whose partition comes into it.
+"""AddOffsetsToTxn v0-4: adds a group's partition of `__consumer_offsets` to a transaction.
 
 v2: PRODUCER_FENCED where older versions say INVALID_PRODUCER_EPOCH.
 Deviations: none known.

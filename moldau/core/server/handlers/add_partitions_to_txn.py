@@ -1,8 +1,8 @@
 """AddPartitionsToTxn v0-5: partitions that a transaction is about to write to.
 
-v0-3: one transaction, of a client. All of its partitions are taken or none: where one is not there, the others say
-OPERATION_NOT_ATTEMPTED. v2: PRODUCER_FENCED where older versions say INVALID_PRODUCER_EPOCH. v4-5: several, of a
-broker, which may only ask whether partitions are in them.
+v0-3: one transaction, from a client. All partitions are added or none: if one does not exist, the others get
+OPERATION_NOT_ATTEMPTED. v2: PRODUCER_FENCED where older versions say INVALID_PRODUCER_EPOCH. v4-5: several
+transactions, from a broker, which can also just verify that partitions are in them.
 Deviations: none known.
 """
 
@@ -75,10 +75,10 @@ def _result(
 
 
 def problem_of(ctx: Context, partition: TopicPartition, *, of_client: bool) -> ErrorCode:
-    """Why a partition cannot come into any transaction; NONE when it can."""
+    """The error if a partition cannot be added to any transaction, else NONE."""
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:
-        return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # groups come in by AddOffsetsToTxn
+        return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # groups are added by AddOffsetsToTxn
     topic = ctx.image.topics_by_name.get(name)
     there = topic is not None and 0 <= index < len(topic.partitions)
     return ErrorCode.NONE if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

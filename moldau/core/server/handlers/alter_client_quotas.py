@@ -1,8 +1,8 @@
-"""AlterClientQuotas v0-1: quotas of clients set and removed. v1: flexible.
+"""AlterClientQuotas v0-1: sets and removes client quotas. v1: flexible.
 
-Each entity is answered for itself, once the change is committed. An entity that is named twice is altered as first
-named, and told so; one that names a key twice is not altered. Deviations: entities are answered in the order asked;
-an ip is a literal address or localhost, other names are not looked up.
+Each entity gets its own result, once the change is committed. For a duplicate entity the first entry is applied and an
+error returned; an entity with a duplicate key is not altered. Deviations: results are in request order; an ip must be a
+literal address or localhost, since names are not resolved.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""AlterConfigs v0-2. v2: flexible. A resource is given all of its settings anew; what is not named goes back.
+"""AlterConfigs v0-2: replaces all settings of a resource; omitted ones revert to their defaults. v2: flexible.
 
-The answer comes when the settings are committed. As in Kafka there are no loggers here. Deviations: those of
-IncrementalAlterConfigs; a resource that stands twice is refused each time (Kafka never answers such a request).
+Responds once the change is committed. Loggers are not supported, as in Kafka. Deviations: those of
+IncrementalAlterConfigs; every entry of a duplicate resource is rejected (Kafka never responds to such a request).
 """
 
 from __future__ import annotations

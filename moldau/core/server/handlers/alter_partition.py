@@ -1,6 +1,6 @@
 """AlterPartition v2-3. v3: each in-sync replica with its broker's epoch.
 
-Deviations: a partition that is named twice is refused the second time.
+Deviations: a partition that is named twice is rejected the second time.
 """
 
 from __future__ import annotations

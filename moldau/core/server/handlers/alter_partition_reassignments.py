@@ -1,7 +1,7 @@
 """AlterPartitionReassignments v0-1. v1: whether the replication factor may change.
 
-The answer says that a reassignment has begun; ListPartitionReassignments shows it until the new replicas are in sync.
-Deviations: another request for a partition that is under way drops what the first one was adding.
+The response means that a reassignment has started; ListPartitionReassignments shows it until it is complete.
+Deviations: a second reassignment of the same partition drops the replicas that the first one was adding.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def alter_partition_reassignments(
 
     def decided(outcome: Sequence[Refusal | None] | Refusal) -> None:
         response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=may_change)
-        if isinstance(outcome, Refusal):  # of the whole: each entry hears it
+        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             response.error_code, response.error_message = outcome.code, outcome.message
             outcome = [outcome] * len(wanted)
         elif request.topics:

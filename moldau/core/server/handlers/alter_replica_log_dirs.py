@@ -1,7 +1,7 @@
-"""AlterReplicaLogDirs v1-2: partitions that move to another log directory, or are to be made in one. v2: flexible.
+"""AlterReplicaLogDirs v1-2: moves replicas to another log directory, or chooses one for future ones. v2: flexible.
 
-The answer says that a partition is on its way; DescribeLogDirs shows how far it is. A move to where it is already calls
-off the one that goes on. Deviations: none known.
+The response means that a move has started; DescribeLogDirs shows its progress. A move to the current directory cancels
+the move in progress. Deviations: none known.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def alter_replica_log_dirs(
 
 
 def answer_all(request: AlterReplicaLogDirsRequest, code: ErrorCode) -> AlterReplicaLogDirsResponse:
-    """The same for every partition."""
+    """A response with the same error code for every partition."""
     topics = [topic for asked in request.dirs for topic in asked.topics]
     return _answer({(topic.name, index): code for topic in topics for index in topic.partitions})
 
@@ -42,7 +42,7 @@ def _answer(codes: dict[tuple[str, int], ErrorCode]) -> AlterReplicaLogDirsRespo
 
 
 def _alter(ctx: Context, topic: str, index: int, path: str) -> ErrorCode:
-    """Have one partition set out for the directory at `path`; why it does not."""
+    """Start moving one replica to the directory at `path`; NONE on success."""
     directories = ctx.replicas.directories
     target = next((each for each in directories.all if each.path == path), None)
     if target is None:

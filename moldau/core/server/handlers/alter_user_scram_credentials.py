@@ -1,4 +1,4 @@
-"""AlterUserScramCredentials v0 (KIP-554): one answer for each user named; who stands twice is refused."""
+"""AlterUserScramCredentials v0 (KIP-554): one result per user; a user that is named twice is rejected."""
 
 from __future__ import annotations
 

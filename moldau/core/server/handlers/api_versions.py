@@ -1,7 +1,7 @@
-"""ApiVersions v0-4. v3: the client says what it is; features. v4: features whose lowest level is 0 (KIP-1022).
+"""ApiVersions v0-4. v3: the client's software name and version; features. v4: features from level 0 (KIP-1022).
 
-Only what is served is advertised. Produce is advertised from version 0 though served from 3: old librdkafka
-switches compression off otherwise (KAFKA-18659). A version that is not served is answered by the session.
+Only supported APIs are advertised. Produce is advertised from version 0 although supported from 3, because old
+librdkafka disables compression otherwise (KAFKA-18659). The session itself responds to an unsupported version.
 """
 
 from __future__ import annotations
@@ -46,6 +46,6 @@ def api_versions(ctx: Context, request: ApiVersionsRequest, version: int) -> Api
         response.finalized_features = [
             FinalizedFeatureKey(name, level, level)
             for name, level in sorted(finalized.items())
-            if level > 0 and name in SUPPORTED  # a directory of Apache Kafka's has features that we do not serve
+            if level > 0 and name in SUPPORTED  # data from Apache Kafka may have features that we do not support
         ]
     return response

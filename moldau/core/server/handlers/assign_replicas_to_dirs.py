@@ -1,4 +1,4 @@
-"""AssignReplicasToDirs v0: where a broker keeps its replicas.
+"""AssignReplicasToDirs v0: a broker reports the log directory of each replica.
 
 Deviations: none known.
 """

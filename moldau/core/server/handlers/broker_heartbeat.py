@@ -1,7 +1,7 @@
-"""BrokerHeartbeat v0-2. v1: log directories that failed. v2: directories that take nothing new.
+"""BrokerHeartbeat v0-2. v1: failed log directories. v2: cordoned log directories.
 
-Deviations: when the connection closes, the controller looks whether the broker has ended, instead of waiting for the
-end of its session.
+Deviations: when the connection closes, the controller probes whether the broker is down, instead of waiting for its
+session to expire.
 """
 
 from __future__ import annotations

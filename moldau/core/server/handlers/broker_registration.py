@@ -1,8 +1,9 @@
-"""BrokerRegistration v0-4. v1: brokers that migrate from ZooKeeper, which are refused. v2: log directories. v3: the
-epoch before a clean shutdown. v4: features whose lowest level is 0.
+"""BrokerRegistration v0-4: a broker joins the cluster.
 
-Deviations: a broker that starts again is registered at once, without waiting for its last session to end, where it has
-a log directory of the process before.
+v1: brokers that migrate from ZooKeeper, which are rejected. v2: log directories. v3: the epoch before a clean shutdown.
+v4: features whose lowest level is 0.
+Deviations: a restarted broker that has a log directory of its previous process is registered at once, without waiting
+for the old session to expire.
 """
 
 from __future__ import annotations

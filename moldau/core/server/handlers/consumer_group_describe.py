@@ -1,4 +1,4 @@
-"""ConsumerGroupDescribe v0-1: state and members of KIP-848 groups; every group that was asked for is answered.
+"""ConsumerGroupDescribe v0-1: state and members of KIP-848 groups, with one result per requested group.
 
 v1: whether a member speaks the classic protocol.
 Deviations: none known.
@@ -93,7 +93,7 @@ def _member(image: ClusterImage, member: DescribedConsumer) -> Member:
 
 
 def _assignment(image: ClusterImage, partitions: Partitions) -> Assignment:
-    """Topics that are gone have no name to be told by."""
+    """Deleted topics have no name and are omitted."""
     found = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
     return Assignment(
         [TopicPartitions(topic.id, topic.name, sorted(each)) for topic, each in found if topic is not None]

@@ -1,7 +1,7 @@
-"""ConsumerGroupHeartbeat v0-1: a member of a KIP-848 group joins (epoch 0), lives, and leaves (-1, or -2 for a while).
+"""ConsumerGroupHeartbeat v0-1: a KIP-848 member joins (epoch 0), stays, or leaves (-1, or -2 temporarily).
 
-v1: the client makes its member id; subscriptions by regular expression.
-Deviations: a regular expression is resolved with the heartbeat that brings it, not some time after.
+v1: the client generates its member id; subscriptions by regular expression.
+Deviations: a regular expression is resolved in the heartbeat that sets it, not asynchronously.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def consumer_group_heartbeat(
 
 
 def _problem(request: ConsumerGroupHeartbeatRequest, version: int) -> Refusal | None:
-    """What makes a request impossible whatever its group is like, in Kafka's order and words."""
+    """Validate the request by itself, with Kafka's order of checks and messages."""
     epoch = request.member_epoch
     joins = epoch == JOINING_EPOCH
     needs_id = version >= MEMBER_ID_REQUIRED_SINCE or epoch > 0 or epoch == LEAVING_EPOCH

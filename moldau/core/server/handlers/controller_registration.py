@@ -1,4 +1,4 @@
-"""ControllerRegistration v0: where a controller listens, and what it understands.
+"""ControllerRegistration v0: a controller's endpoints and supported features.
 
 Deviations: none known.
 """

@@ -1,7 +1,7 @@
 """CreateAcls v1-3: access control entries. v2: flexible. v3: resources of type user.
 
-Each entry is answered for itself, in the order asked; one that is there already is no error. But one that only a filter
-could be fails all of them, with UNKNOWN_SERVER_ERROR. Without an authorizer all are refused with SECURITY_DISABLED.
+Each ACL gets its own result, in request order; an existing one is no error. An ACL with a value that only filters may
+have fails all of them with UNKNOWN_SERVER_ERROR. Without an authorizer all fail with SECURITY_DISABLED.
 Deviations: none known.
 """
 
@@ -36,7 +36,7 @@ def create_acls(
         for each in request.creations
     ]
     if not all(known(each.resource, each.pattern, each.operation, each.permission) for each in wanted):
-        raise CloseConnection("an ACL with a number that means nothing")
+        raise CloseConnection("an ACL has an UNKNOWN resource type, pattern type, operation or permission")
     if ctx.services.authorizer is None:
         return CreateAclsResponse(results=[_result(NO_AUTHORIZER) for _ in wanted])
 

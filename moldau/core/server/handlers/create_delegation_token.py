@@ -1,7 +1,7 @@
 """CreateDelegationToken v1-3 (KIP-48). v2: flexible. v3: for another owner (KIP-373).
 
-The record of a token has no secret: that follows from its id. Without `delegation.token.secret.key` there are no
-tokens (61). Deviations: none known.
+A token's record holds no secret: the HMAC is derived from its id. Without `delegation.token.secret.key` the result is
+DELEGATION_TOKEN_AUTH_DISABLED. Deviations: none known.
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ def create_delegation_token(
 
 
 def owner_of(ctx: Context, request: CreateDelegationTokenRequest) -> str:
-    """Whom the token is to speak for."""
+    """The principal that will own the token."""
     if not request.owner_principal_name:
         return ctx.principal
     return f"{request.owner_principal_type}:{request.owner_principal_name}"
 
 
 def refused(response: CreateDelegationTokenResponse, code: ErrorCode) -> CreateDelegationTokenResponse:
-    """A refusal: its times say that there are none."""
+    """Turn `response` into an error response, without timestamps."""
     response.error_code = code
     response.issue_timestamp_ms = response.expiry_timestamp_ms = response.max_timestamp_ms = NO_TIME
     return response

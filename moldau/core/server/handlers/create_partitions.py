@@ -1,8 +1,8 @@
-"""CreatePartitions v0-3: topics that exist get more partitions. v2: flexible.
+"""CreatePartitions v0-3: adds partitions to existing topics. v2: flexible.
 
-The answer comes when the partitions are committed. v3: beyond the client's `controller_mutation_rate` topics are
-refused; before, the client is held back. Deviations: topics are answered in the order asked; more than
-10,000 new partitions in one request are refused (POLICY_VIOLATION), where Kafka answers -1 and makes some of them.
+Responds once they are committed. v3: topics over the client's `controller_mutation_rate` are rejected; older versions
+are throttled. Deviations: results are in request order; more than 10,000 new partitions in one request are rejected
+with POLICY_VIOLATION, where Kafka returns UNKNOWN_SERVER_ERROR and creates some of them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def create_partitions(
     wanted = [_growth(topic) for topic in request.topics]
 
     def decided(outcome: Outcomes | Refusal) -> None:
-        if isinstance(outcome, Refusal):  # of the whole: each entry hears it
+        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             results = [_result(topic.name, outcome) for topic in wanted]
         else:
             results = [_result(name, refusal) for name, refusal in outcome.items()]

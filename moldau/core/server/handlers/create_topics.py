@@ -1,8 +1,8 @@
-"""CreateTopics v2-7. v4: -1/-1 for the broker's defaults (taken from v2 on, as Kafka does). v5: the settings
-that the topic came to, flexible. v7: topic ids.
+"""CreateTopics v2-7. v5: the resulting configs in the response, flexible. v7: topic ids.
 
-The answer comes when the topics are committed. v6: beyond the client's `controller_mutation_rate` topics are
-refused; before, the client is held back. Deviations: topics are answered in the order asked.
+v4: -1 for the broker's defaults (accepted from v2 on, as in Kafka). Responds once the topics are committed. v6: topics
+over the client's `controller_mutation_rate` are rejected; older versions are throttled. Deviations: results are in
+request order.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def create_topics(ctx: Context, request: CreateTopicsRequest, version: int) -> P
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
 
     def decided(outcome: Answers | Refusal) -> None:
-        if isinstance(outcome, Refusal):  # of the whole: each entry hears it
+        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             results = [_result(ctx, topic.name, outcome) for topic in request.topics]
         else:
             results = [_result(ctx, name, made) for name, made in outcome.items()]

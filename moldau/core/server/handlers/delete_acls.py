@@ -1,7 +1,7 @@
 """DeleteAcls v1-3: access control entries, by filters. v2: flexible. v3: resources of type user.
 
-Each filter is answered for itself with the entries that it meant, also those that an earlier one meant too. Without an
-authorizer all are refused with SECURITY_DISABLED. Deviations: none known.
+Each filter's result lists the ACLs that it matched, including those that an earlier filter matched too. Without an
+authorizer all fail with SECURITY_DISABLED. Deviations: none known.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def delete_acls(
     ctx: Context, request: DeleteAclsRequest, version: int
 ) -> DeleteAclsResponse | Pending[DeleteAclsResponse]:
     if not all(_known(each) for each in request.filters):
-        raise CloseConnection("a filter of ACLs with a number that means nothing")
+        raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
     filters = [filter_of(each) for each in request.filters]
     if ctx.services.authorizer is None:
         return DeleteAclsResponse(filter_results=[_result(NO_AUTHORIZER) for _ in filters])

@@ -1,6 +1,6 @@
-"""DeleteGroups v0-2: groups that nobody is in, with their offsets. v2: flexible.
+"""DeleteGroups v0-2: deletes empty groups and their offsets. v2: flexible.
 
-A group that is named twice is answered once. Deviations: groups are answered in the order asked.
+A group that is named twice gets one result. Deviations: results are in request order.
 """
 
 from __future__ import annotations

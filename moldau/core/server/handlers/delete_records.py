@@ -1,10 +1,9 @@
-"""DeleteRecords v0-2: everything below an offset goes; -1: everything there is. v2: flexible.
+"""DeleteRecords v0-2: deletes the records below an offset; -1 means all. v2: flexible.
 
-A partition that is named twice is answered once: what is named last counts.
-Deviations: records that are not committed yet are waited for, so that who wrote with acks=1 can delete its own. The
-answer comes when the disk knows where the logs begin now, so that no restart brings the records back; Kafka answers
-before that. So the request's timeout counts for the disk, half a second at least. Topics and partitions are answered in
-the order asked.
+A partition that is named twice gets one result, for its last entry.
+Deviations: it waits for uncommitted records, so that an acks=1 producer can delete its own. Unlike Kafka it responds
+only once the new log start offsets are on disk, so that no restart brings the records back; the request's timeout, at
+least half a second, covers that write. Results are in request order.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ NO_OFFSET = -1
 SHORTEST_MS = 500
 
 Part = DeleteRecordsPartitionResult
-Moved = dict[LogDirectory, list[Part]]  # partitions whose logs begin elsewhere now
+Moved = dict[LogDirectory, list[Part]]  # partitions whose log start offset has advanced
 
 
 @handles(DeleteRecordsRequest)
@@ -103,7 +102,7 @@ def _delete_committed(partition: Partition, upto: int, deadline_ms: int) -> Pend
 
 
 def _deleted_everywhere(partition: Partition, begins: int, deadline_ms: int) -> Pending[int | ErrorCode]:
-    """Where the log begins on every live replica, once that is `begins`."""
+    """The low watermark, once every live replica's log starts at `begins`."""
     result: Pending[int | ErrorCode] = Pending()
     who = Callback(lambda error: result.complete(error or partition.low_watermark), deadline_ms)
     partition.wait_deleted(begins, who)
@@ -111,9 +110,9 @@ def _deleted_everywhere(partition: Partition, begins: int, deadline_ms: int) -> 
 
 
 class Saving(Pending[bool]):
-    """Completed when the disk knows where the logs of one directory begin, or it took too long.
+    """Completes when one directory has saved its log start offsets, or on timeout.
 
-    What the disk could not be told is refused: the next start might know no better.
+    If they were not saved the partitions get an error, because a restart could bring their records back.
     """
 
     __slots__ = ("_parts", "_timer")

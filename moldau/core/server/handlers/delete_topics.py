@@ -1,8 +1,8 @@
 """DeleteTopics v1-6. v3: TOPIC_DELETION_DISABLED where `delete.topic.enable` is off. v4: flexible. v5: error
 messages. v6: topics by id.
 
-The answer comes when the deletion is committed; the files go after it. v5: beyond the client's
-`controller_mutation_rate` topics are refused; before, the client is held back. Deviations: none.
+Responds once the deletion is committed; the files are removed afterwards. v5: topics over the client's
+`controller_mutation_rate` are rejected; older versions are throttled. Deviations: none.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def delete_topics(ctx: Context, request: DeleteTopicsRequest, version: int) -> P
 
     def decided(outcome: list[Deletion] | Refusal) -> None:
         if isinstance(outcome, Refusal):
-            outcome = [Deletion(each.name, each.id, outcome) for each in doomed]  # of the whole: each entry hears it
+            outcome = [Deletion(each.name, each.id, outcome) for each in doomed]  # a top-level error applies to all
         answer.complete(DeleteTopicsResponse(quota.wait_ms, [_result(deletion) for deletion in outcome]))
 
     if disabled is not None:

@@ -1,7 +1,7 @@
-"""DescribeAcls v1-3: the access control entries that a filter means. v2: flexible. v3: resources of type user.
+"""DescribeAcls v1-3: the ACLs that match a filter. v2: flexible. v3: resources of type user.
 
-Without an authorizer it is refused with SECURITY_DISABLED. Deviations: resources come in the order of their entries'
-creation, in Kafka in none.
+Fails with SECURITY_DISABLED without an authorizer. Deviations: resources are ordered by the creation of their ACLs;
+Kafka has no order.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from moldau.core.server.session import CloseConnection
 def describe_acls(ctx: Context, request: DescribeAclsRequest, version: int) -> DescribeAclsResponse:
     numbers = (request.resource_type_filter, request.pattern_type_filter, request.operation, request.permission_type)
     if not known(*numbers):
-        raise CloseConnection("a filter of ACLs with a number that means nothing")
+        raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
     if ctx.services.authorizer is None:
         return DescribeAclsResponse(0, ErrorCode.SECURITY_DISABLED, "No Authorizer is configured on the broker")
     meant = filter_of(request)

@@ -1,4 +1,4 @@
-"""DescribeClientQuotas v0-1: the quotas of clients that a filter means. v1: flexible.
+"""DescribeClientQuotas v0-1: the client quotas that match a filter. v1: flexible.
 
 Entities and their quotas come in the order of Kafka's maps.
 """
@@ -45,7 +45,7 @@ def describe_client_quotas(
 
 
 def _key_order(values: Iterable[str]) -> list[str]:
-    """They come out of the map of changes, whose table begins with 16 places, into the map of values."""
+    """Kafka copies the keys from a HashMap of changes, with an initial capacity of 16, into the map of values."""
     return java_order(java_order(values, string_hash, CHANGES_TABLE), string_hash)
 
 

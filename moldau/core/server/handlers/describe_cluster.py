@@ -1,7 +1,7 @@
-"""DescribeCluster v0-2: the brokers. v1: of which kind the endpoints shall be. v2: fenced brokers, when asked for.
+"""DescribeCluster v0-2 on broker listeners. v1: the endpoint type. v2: fenced brokers, on request.
 
-Only brokers are behind this endpoint; `describe_controllers.py` names the others.
-Deviations: the controller is this broker; Kafka names any that lives.
+`describe_controllers.py` handles it on controller listeners.
+Deviations: this broker is reported as the controller; Kafka reports any live broker.
 """
 
 from __future__ import annotations
@@ -47,6 +47,6 @@ def _id(broker: BrokerImage) -> int:
 
 
 def _broker(ctx: Context, broker: BrokerImage) -> DescribeClusterBroker | None:
-    """A broker as clients of this listener reach it; None for one that does not have it."""
+    """A broker's endpoint on the client's listener; None if it does not have that listener."""
     address = ctx.address_of(broker.id)
     return None if address is None else DescribeClusterBroker(broker.id, *address, broker.rack, broker.fenced)

@@ -1,7 +1,7 @@
-"""DescribeCluster v0-2 on controllers' listeners: the controllers, with a vote or without, and who leads them.
+"""DescribeCluster v0-2 on controller listeners: voting and non-voting controllers, and their leader.
 
-Kafka's tools find the active one by it (`--bootstrap-controller`). v0 can only ask for brokers, which is refused.
-Deviations: none known.
+Kafka's tools use it to find the active controller (`--bootstrap-controller`). v0 can only ask for brokers, which is
+rejected. Deviations: none known.
 """
 
 from __future__ import annotations

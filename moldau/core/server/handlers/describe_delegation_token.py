@@ -1,7 +1,7 @@
-"""DescribeDelegationToken v1-3 (KIP-48). v2: flexible. v3: who asked for each token.
+"""DescribeDelegationToken v1-3 (KIP-48). v2: flexible. v3: the requester of each token.
 
-Everybody sees the tokens that they own or may renew; others' only with the right to (an authorizer's DESCRIBE on the
-token, or DESCRIBE_TOKENS on its owner). Without an authorizer that is everybody, as in Kafka. Deviations: none known.
+A principal sees the tokens that it owns or may renew. Other tokens need DESCRIBE on the token or DESCRIBE_TOKENS on its
+owner; without an authorizer all are visible, as in Kafka. Deviations: none known.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""DescribeLogDirs v1-5: the log directories and the partitions in them. v3: an error of the whole. v4: disk space.
-v5: cordoned directories.
+"""DescribeLogDirs v1-5: log directories and their replicas. v3: top-level error. v4: disk space. v5: cordoning.
 
-No topics (null) ask for all. Partitions that do not lie here are left out, as in Kafka; so is the metadata's own log.
+Null topics mean all. Partitions without a replica here are omitted, as in Kafka, and so is the metadata log.
 Deviations: none known.
 """
 
@@ -63,5 +62,5 @@ def _directory(directory: LogDirectory, wanted: Wanted, moves: Moves | None, ver
         try:
             result.total_bytes, result.usable_bytes = directory.space()
         except OSError as error:
-            log.warning("the space of %s is not known: %s", directory.path, error)
+            log.warning("cannot determine the disk space of %s: %s", directory.path, error)
     return result

@@ -1,6 +1,6 @@
-"""DescribeProducers v0: the producers that a partition remembers, each with its newest batch.
+"""DescribeProducers v0: the active producers of a partition, each with its last batch.
 
-Deviations: none known; where transactions came with a directory of Apache Kafka's, what is known of them is shown.
+Deviations: none known. Transactions in a log directory taken over from Apache Kafka are shown as far as they are known.
 """
 
 from __future__ import annotations

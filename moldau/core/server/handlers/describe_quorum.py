@@ -1,7 +1,6 @@
-"""DescribeQuorum v0-2: who votes over the metadata. v1: when replicas fetched. v2: directories, messages, endpoints.
+"""DescribeQuorum v0-2: the state of the metadata quorum. v1: fetch times. v2: directories, messages, endpoints.
 
-There is one partition to ask for; a request that asks for any other, or for more, is refused partition by partition,
-as in Kafka. Deviations: none known.
+A request for anything but the one metadata partition fails for each partition, as in Kafka. Deviations: none known.
 """
 
 from __future__ import annotations
@@ -50,14 +49,14 @@ def _elsewhere(index: int) -> PartitionData:
 
 
 def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionData:
-    """What the leader knows of the replicas; only it does."""
+    """The replicas' progress, which only the leader knows."""
     progress = quorum.raft.progress
     if progress is None:
         return PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_LEADER_OR_FOLLOWER.name)
     now_ms, wall_ms = clock.monotonic_ms(), clock.wall_ms()
 
     def state(replica: Replica, *, named: bool) -> ReplicaState:
-        """The leader is as far as its log, now."""
+        """The leader itself is always caught up."""
         directory = replica.key.directory_id if version >= DIRECTORIES_SINCE and named else ZERO_UUID
         if replica is progress.me:
             return ReplicaState(replica.key.id, directory, quorum.end_offset, wall_ms, wall_ms)

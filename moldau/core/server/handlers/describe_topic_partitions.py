@@ -57,7 +57,7 @@ def describe_topic_partitions(
 
 
 def _invalid(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse:
-    """The cursor cannot be: every topic of the request is refused."""
+    """Fail every requested topic, because the cursor is invalid."""
     topics = [DescribeTopicPartitionsResponseTopic(ErrorCode.INVALID_REQUEST, topic.name) for topic in request.topics]
     return DescribeTopicPartitionsResponse(topics=topics)
 

@@ -1,7 +1,7 @@
-"""ElectLeaders v0-2. v1: unclean elections, and an error of the whole. v2: flexible.
+"""ElectLeaders v0-2. v1: unclean elections, and a top-level error. v2: flexible.
 
-No partitions (null) ask for all; those that needed no election are left out then, their topics are not.
-The answer comes when the new leaders are committed. Deviations: none known.
+Null partitions mean all; partitions that needed no election are then omitted, but their topics are not. Responds once
+the new leaders are committed. Deviations: none known.
 """
 
 from __future__ import annotations
@@ -51,7 +51,6 @@ def elect_leaders(
 
 
 def respond(outcome: ElectionResults) -> ElectLeadersResponse:
-    """Elections as the wire has them."""
     return ElectLeadersResponse(
         replica_election_results=[
             ReplicaElectionResult(name, [_part(each) for each in parts]) for name, parts in outcome

@@ -1,7 +1,7 @@
 """EndTxn v0-5: a producer commits or aborts its transaction.
 
-The answer leaves when that is decided for good; the partitions get their markers afterwards. v2: PRODUCER_FENCED where
-older versions say INVALID_PRODUCER_EPOCH. v5 (KIP-890): the epoch rises with each transaction, and the answer has it.
+Responds once the decision is committed; the markers are written afterwards. v2: PRODUCER_FENCED where older versions
+say INVALID_PRODUCER_EPOCH. v5 (KIP-890): each transaction bumps the epoch, which the response returns.
 Deviations: none known.
 """
 

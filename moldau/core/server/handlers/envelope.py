@@ -1,4 +1,4 @@
-"""Envelope v0: a client's request that a broker could not decide, with who asked (KIP-590).
+"""Envelope v0: a request that a broker forwards to the controller, with the client's principal (KIP-590).
 
 Deviations: none known.
 """

@@ -1,6 +1,6 @@
 """ExpireDelegationToken v1-2 (KIP-48). v2: flexible.
 
-Who owns a token or is named as a renewer may end it: after a while, or at once with a negative time.
+A token's owner or renewers may expire it: after a period, or at once if the period is negative.
 Deviations: none known.
 """
 

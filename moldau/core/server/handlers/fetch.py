@@ -1,13 +1,13 @@
 """Fetch v4-18. v7: sessions. v9: leader epochs. v12: flexible, diverging epochs. v13: topics by id. v16: leader hints.
 
-Answers hold whole stored batches as slices of files; the first batch is given whole whatever the limits, so
-that no consumer gets stuck, later bytes may be cut mid-batch. An answer with fewer than `min_bytes` waits until
-a watermark moves or `max_wait_ms` is over; a partition that cannot be read ends the wait, an unknown one does not.
+Responses hold stored batches as file slices. The first batch is returned whole whatever the limits, so that no consumer
+gets stuck; later data may end mid-batch. A response with fewer than `min_bytes` waits until a watermark moves or
+`max_wait_ms` expires. A partition with an error ends the wait; an unknown one does not.
 
-A request of epoch 0 asks for a session, the following ones name what changed only; epoch -1 does without.
+Session epoch 0 opens a session, later epochs name only what changed, and epoch -1 uses no session.
 
-A follower reads up to the end of the log, and its position says what it has. A consumer that names its rack may be sent
-to another replica, which it can read up to the high watermark there (KIP-392).
+A follower reads up to the log end offset, and its fetch offset reports its progress. A consumer that names its rack may
+be redirected to another replica, which it can read up to that replica's high watermark (KIP-392).
 
 Deviations: see docs/deviations.md.
 """
@@ -69,7 +69,7 @@ def fetch(ctx: Context, request: FetchRequest | SingleFetch, version: int) -> An
 
 
 def _isolated_by_none(request: FetchRequest, version: int) -> FetchResponse:
-    """A request that cannot be read: before there were topic ids each of its partitions is told."""
+    """The error for an unknown isolation level. Versions without topic ids also get it for each partition."""
     code = ErrorCode.UNKNOWN_SERVER_ERROR
     answer = FetchResponse(error_code=code, session_id=request.session_id)
     if version < TOPIC_IDS_SINCE:

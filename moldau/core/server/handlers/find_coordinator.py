@@ -1,9 +1,9 @@
 """FindCoordinator v0-6: which broker coordinates a group, or a transaction.
 
-v1: key types, messages. v3: flexible. v4: several keys. v6: share partitions, which are not served.
-The topic that the coordinators keep their state in is made when the first one is looked for; the answer waits for it.
+v1: key types, messages. v3: flexible. v4: several keys. v6: share partitions, which are not supported.
+The first lookup creates the coordinator's internal topic, and the response waits for that.
 
-Deviations: Kafka answers COORDINATOR_NOT_AVAILABLE while it makes the topic.
+Deviations: Kafka returns COORDINATOR_NOT_AVAILABLE while it creates the topic.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ NO_NODE = -1
 
 
 class Found(NamedTuple):
-    """A coordinator, or why there is none."""
+    """A coordinator's address, or an error."""
 
     error: ErrorCode
     node_id: int = NO_NODE
@@ -57,7 +57,7 @@ def _response(ctx: Context, request: FindCoordinatorRequest, version: int) -> Fi
     found = _find(ctx, request.key_type, request.key)
     return FindCoordinatorResponse(
         error_code=found.error,
-        error_message=found.error.name,  # "NONE" where all is well: Kafka says so, too
+        error_message=found.error.name,  # "NONE" on success, as in Kafka
         node_id=found.node_id,
         host=found.host,
         port=found.port,

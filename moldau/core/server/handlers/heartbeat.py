@@ -1,6 +1,6 @@
-"""Heartbeat v0-4: a member is alive; 27 tells it to join again. v3: static members. v4: flexible.
+"""Heartbeat v0-4: keeps a session alive; REBALANCE_IN_PROGRESS means rejoin. v3: static members. v4: flexible.
 
-While its group is still being loaded a member hears that all is well. Deviations: none known.
+Succeeds while the group is still being loaded. Deviations: none known.
 """
 
 from __future__ import annotations

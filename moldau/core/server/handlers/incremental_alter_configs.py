@@ -1,7 +1,8 @@
 """IncrementalAlterConfigs v0-1 (KIP-339). v1: flexible. Settings are set, deleted, appended to and subtracted from.
 
-The answer comes when the settings are committed; levels of loggers (KIP-412) change at once and are not kept.
-Deviations: an unknown operation is refused with 42 for every type (Kafka: -1 but for brokers).
+Responds once the change is committed. Logger levels (KIP-412) change at once and are not persisted.
+Deviations: an unknown operation is INVALID_REQUEST for every resource type (Kafka: UNKNOWN_SERVER_ERROR, except for
+brokers).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""InitProducerId v0-5: an id and epoch, for an idempotent producer or the transactions of a transactional id.
+"""InitProducerId v0-5: a producer id and epoch, for an idempotent or transactional producer.
 
-With a transactional id, whoever used it before is fenced, and what it left open is aborted: 51 until that is done.
-v3: a producer goes on after an error with the id and epoch it has. v4: PRODUCER_FENCED where older versions say
+A transactional id's previous producer is fenced and its open transaction aborted; CONCURRENT_TRANSACTIONS until then.
+v3: a producer recovers from an error with its current id and epoch. v4: PRODUCER_FENCED where older versions say
 INVALID_PRODUCER_EPOCH. v5: TRANSACTION_ABORTABLE is understood.
 Deviations: none known.
 """
@@ -39,7 +39,7 @@ def init_producer_id(
 
     def given(producer_id: int | Refusal) -> None:
         if isinstance(producer_id, Refusal):
-            # Clients try again after this one, whatever kept the controller from handing out ids.
+            # Clients retry this error, whatever kept the controller from allocating ids.
             response.complete(_refused(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
         else:
             response.complete(InitProducerIdResponse(producer_id=producer_id, producer_epoch=0))

@@ -1,11 +1,11 @@
-"""JoinGroup v0-9: enter a group and wait for its next generation.
+"""JoinGroup v0-9: joins a group and waits for its next generation.
 
-v0 has no rebalance timeout: the session timeout stands for it. v4 asks for a second request with the member id it
-hands out. v5: static members. v6: flexible. v7: protocol type in the answer, no protocol as null. v8: a reason, which
-only Kafka's log would show. v9: a returning static leader is told that it need not assign.
+v0 uses the session timeout as the rebalance timeout. v4: a new member gets an id and has to join again with it. v5:
+static members. v6: flexible. v7: protocol type in the response, null for no protocol. v8: a reason, which Kafka only
+logs. v9: a returning static leader is told to skip the assignment.
 
-Deviations: a join that is refused for its protocols does not create the group; a member that asks again while its
-first request waits gets REBALANCE_IN_PROGRESS for the first.
+Deviations: a join that is rejected for its protocols does not create the group; if a member joins again while its first
+request waits, the first gets REBALANCE_IN_PROGRESS.
 """
 
 from __future__ import annotations

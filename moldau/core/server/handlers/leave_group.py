@@ -1,7 +1,7 @@
-"""LeaveGroup v0-5: members go, so that their group need not wait for their sessions to end.
+"""LeaveGroup v0-5: removes members without waiting for their sessions to expire.
 
-Before v3 one member, whose fate is the answer; from v3 a list, with one error each, where an instance id without a
-member id is an administrator's removal. v4: flexible. v5: a reason, which only Kafka's log would show.
+Before v3: one member, whose result is the top-level error. v3: a list with one error each; an instance id without a
+member id is a removal by an admin client. v4: flexible. v5: a reason, which Kafka only logs.
 Deviations: none known.
 """
 

@@ -1,7 +1,6 @@
 """ListConfigResources v0-1 (KIP-1142). v0: client metrics subscriptions only. v1: kinds to choose from, none means all.
 
-Topics, brokers and their loggers are listed whether anything was set on them or not; groups and subscriptions by
-what was set.
+Topics, brokers and broker loggers are always listed; groups and subscriptions only if they have settings.
 """
 
 from __future__ import annotations

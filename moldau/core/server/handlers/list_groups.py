@@ -1,6 +1,6 @@
 """ListGroups v0-5: the groups this broker coordinates. v3: flexible. v4: filter by state. v5: filter by type.
 
-Filters do not care for upper and lower case. Deviations: none known.
+Filters are case-insensitive. Deviations: none known.
 """
 
 from __future__ import annotations

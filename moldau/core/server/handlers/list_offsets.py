@@ -1,10 +1,9 @@
-"""ListOffsets v1-11. Negative timestamps ask for special offsets, each from the version that knows it.
+"""ListOffsets v1-11. Negative timestamps request special offsets, each from the version that introduced it.
 
-LATEST is the high watermark, or the last stable offset for who reads committed records only. A partition that is named
-twice is an error, said once.
-Deviations: LATEST waits for the log end it saw, so that who wrote with acks=1 finds its own record. So does
-MAX_TIMESTAMP, and a look-up by time that finds nothing among the committed records. Where that takes other replicas
-they wait half a second at most, and answer what is committed by then.
+LATEST is the high watermark, or the last stable offset for read_committed. A duplicate partition gets one error.
+Deviations: LATEST waits until the current log end offset is committed, so that an acks=1 producer finds its own record.
+So do MAX_TIMESTAMP and a search by time that finds nothing among the committed records. If that depends on other
+replicas, they wait at most half a second and then return what is committed.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ UNCHECKED = -1  # a client that does not know the leader's epoch
 READ_COMMITTED = 1
 ISOLATION_LEVELS = (0, READ_COMMITTED)
 DEFAULT_WAIT_MS = 30_000
-WEIGHT_EACH = 400  # bytes of memory that one partition of a request and its piece of the answer take
+WEIGHT_EACH = 400  # bytes of memory for one partition of a request and its part of the response
 EPOCHS_SINCE = 4
 TIMEOUT_SINCE = 10
 NOT_AVAILABLE_SINCE = 5  # of OFFSET_NOT_AVAILABLE
@@ -53,7 +52,7 @@ REPLICAS_WAIT_MS = 500
 
 
 class OffsetsPending(PartsPending):
-    """Waits for log ends to be committed. `part`: a partition's piece of the answer, and what fills it in then."""
+    """Waits for log end offsets to be committed. `part`: a partition's result, and the function that fills it in."""
 
     __slots__ = ("asked_ms", "not_available")
 
@@ -81,7 +80,7 @@ class OffsetsPending(PartsPending):
 
 
 class OtherReplicas:
-    """Waits in the place of an answer for the log end of a partition with other replicas; not as long as that."""
+    """The wait for a replicated partition, which has a shorter deadline than the request."""
 
     __slots__ = ("_partition", "_pending", "deadline_ms")
 
@@ -91,10 +90,9 @@ class OtherReplicas:
         self.deadline_ms = min(pending.deadline_ms, pending.asked_ms + REPLICAS_WAIT_MS)
 
     def settled(self, part: Any, code: ErrorCode) -> None:
-        """See `Settled`."""
         partition = self._partition
         if code is ErrorCode.REQUEST_TIMED_OUT and partition.in_sync is not None:
-            # A new leader may not know yet what was committed before it, and learns it as soon as enough are in sync.
+            # A new leader may not know the high watermark yet; it learns it once enough replicas are in sync.
             learns = partition.high_watermark < partition.in_sync.epoch_start and not partition.under_min_isr
             code = self._pending.not_available if learns else ErrorCode.NONE
         self._pending.settled(part, code)
@@ -136,7 +134,7 @@ class Asking(NamedTuple):
     replica_id: int
 
     def _is_follower(self, partition: Partition) -> bool:
-        """Whether a broker asks that copies the partition."""
+        """Whether the request comes from a follower of the partition."""
         return partition.in_sync is not None and self.replica_id in partition.in_sync.followers
 
     def answer(self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse) -> None:
@@ -166,7 +164,7 @@ class Asking(NamedTuple):
         elif timestamp == MAX_TIMESTAMP or timestamp >= 0:
             search = partial(_search, partition, (timestamp, self.version, self.isolation_level), answer)
             all_committed = partition.high_watermark >= partition.log.end_offset
-            # The first record that is new enough stays the first one; the newest of all may still be on its way.
+            # The first match of a timestamp is final, but the maximum timestamp may be in uncommitted records.
             found = search() if all_committed or timestamp != MAX_TIMESTAMP else False
             if not found and not all_committed:
                 self.pending.wait(partition, answer, search)
@@ -178,7 +176,7 @@ class Asking(NamedTuple):
 
 
 def _first_epoch(partition: Partition) -> int:
-    """The epoch of the first record; of the one to come where there is none."""
+    """The leader epoch of the first record, or the current epoch if the log is empty."""
     log = partition.log
     if log.start_offset == log.end_offset:
         return partition.leader_epoch
@@ -191,7 +189,7 @@ def _epoch(epoch: int, version: int) -> int:
 
 
 def _search(partition: Partition, asked: tuple[int, int, int], answer: ListOffsetsPartitionResponse) -> bool:
-    """Find a record by its timestamp; nothing found is offset -1 and no error. Whether there is something to say."""
+    """Search by timestamp, and return whether `answer` was filled in. No match is offset -1 without an error."""
     timestamp, version, isolation_level = asked
     upto = partition.last_stable_offset if isolation_level == READ_COMMITTED else partition.high_watermark
     try:

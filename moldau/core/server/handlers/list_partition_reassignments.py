@@ -1,4 +1,4 @@
-"""ListPartitionReassignments v0: replicas on their way from broker to broker.
+"""ListPartitionReassignments v0: the reassignments in progress.
 
 Deviations: none known.
 """

@@ -37,7 +37,7 @@ def list_transactions(
             return False
         if producer_ids and known.producer_id not in producer_ids:
             return False
-        # One that was never open has begun at -1, and so counts as the longest.
+        # An id that never had a transaction has start time -1, so it counts as the longest running.
         return request.duration_filter < 0 or now_ms - known.start_ms > request.duration_filter
 
     def accepted(found: dict[str, Transaction]) -> ListTransactionsResponse:

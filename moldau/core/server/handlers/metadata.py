@@ -1,10 +1,9 @@
-"""Metadata v0-13. v4: auto-creation is the client's choice. v9: flexible. v10: topic ids. v12: asking by id.
+"""Metadata v0-13. v4: auto-creation is the client's choice. v9: flexible. v10: topic ids. v12: lookup by id.
 
-Auto-creation waits for its commit and answers the real topic (Kafka answers 3 first and clients ask again).
-Answers are cached encoded by topics, brokers, version, address and question (`answer_cache.py`): a thousand clients
-that reconnect at once must not stall the loop.
+Encoded responses are cached by metadata, version, address and requested topics, so that a thousand clients that
+reconnect at once do not stall the event loop.
 
-Deviations: auto-creation as above.
+Deviations: auto-creation waits for its commit and returns the topic; Kafka returns UNKNOWN_TOPIC_OR_PARTITION first.
 """
 
 from __future__ import annotations
@@ -33,20 +32,20 @@ from moldau.core.server.context import Context
 from moldau.core.server.forwarding import decides_here, hand_on
 from moldau.core.server.registry import handles
 
-TOPIC_OPERATIONS = 3576  # without an authorizer: all that a topic has (a bit per Kafka's AclOperation code)
+TOPIC_OPERATIONS = 3576  # all operations, without an authorizer (one bit per AclOperation code)
 CLUSTER_OPERATIONS = 8096
 ASKED_BY_ID_SINCE = 12
 WHOLE_ERROR_SINCE = 13
 WEIGHT_EACH = 300  # bytes of memory that one topic of a request takes
 CREATE_TOPICS_VERSION = 7
-CREATED_MAX = 1000  # topics made for one request: the rest is answered as unknown, and clients ask again
-# Topics of things that are not served yet: nothing of ours would know how they are to be made.
+CREATED_MAX = 1000  # topics created per request; the rest are reported as unknown, and clients retry
+# Internal topics of unsupported features, whose settings we do not know.
 NOT_SERVED = INTERNAL_TOPICS - {CONSUMER_OFFSETS, TRANSACTION_STATE}
 
-# Called with the context, the request and its answer.
+# Called with the context, the request and its response.
 Look = Callable[[Context, MetadataRequest, MetadataResponse], None]
 
-CACHED_TOPICS_MAX = 100  # of a question: longer ones are nobody else's
+CACHED_TOPICS_MAX = 100  # per request: longer topic lists are unlikely to be shared by clients
 
 
 @handles(MetadataRequest)
@@ -68,14 +67,14 @@ def metadata(
 
 
 def _create(ctx: Context, names: list[str]) -> Pending[Any]:
-    """Make topics in the name of the client: its rights and its quota count, wherever the controller is."""
+    """Create topics on behalf of the client, under its ACLs and quota, wherever the controller is."""
     if decides_here(ctx):
         return ctx.controller.ensure_topics(names, ctx.mutations(strict=True).admit)
     return hand_on(ctx, creation(ctx.controller.automatic(names)), CREATE_TOPICS_VERSION)
 
 
 def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResponse | None:
-    """Before v12 a topic has no id to ask by, and in no version neither id nor name."""
+    """Reject a lookup by id before v12, and a topic with neither id nor name in any version."""
     if version < ASKED_BY_ID_SINCE:
         code = ErrorCode.INVALID_REQUEST
     elif any(topic.topic_id == ZERO_UUID and topic.name is None for topic in topics):
@@ -90,7 +89,7 @@ def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResp
 
 
 def to_create(ctx: Context, request: MetadataRequest) -> list[str]:
-    """The asked names that do not exist, may exist, and are to be made."""
+    """The requested topics to create automatically."""
     if not request.topics or not request.allow_auto_topic_creation or not ctx.config.auto_create_topics_enable:
         return []
     known = ctx.image.topics_by_name
@@ -102,9 +101,9 @@ def to_create(ctx: Context, request: MetadataRequest) -> list[str]:
 def answer(
     ctx: Context, request: MetadataRequest, version: int, *, popular: bool = False, look: Look | None = None
 ) -> bytes:
-    """The encoded answer about topics that exist or not.
+    """The encoded response.
 
-    `popular`: others will ask the same, however much it is. `look` sees it before it is encoded for the first time.
+    `popular`: cache it whatever its size. `look` is called with the response before it is first encoded.
     """
     image = ctx.image
     cache = ctx.services.answer_cache

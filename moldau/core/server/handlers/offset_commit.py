@@ -1,4 +1,4 @@
-"""OffsetCommit v2-10: store a group's positions. Partitions that do not exist are refused one by one.
+"""OffsetCommit v2-10: stores a group's offsets. Unknown partitions fail individually.
 
 v2-4: a retention of its own. v6: leader epoch. v7: static members. v8: flexible. v9: GROUP_ID_NOT_FOUND where older
 versions say ILLEGAL_GENERATION; members of KIP-848 groups. v10: topics by id.
@@ -31,7 +31,7 @@ def offset_commit(
 ) -> OffsetCommitResponse | Pending[OffsetCommitResponse]:
     response = OffsetCommitResponse(topics=[])
     offsets: list[CommittedOffset] = []
-    parts: Parts = []  # the answer to each of `offsets`
+    parts: Parts = []  # the result for each of `offsets`
     for topic in request.topics:
         if version >= 10:
             image = ctx.image.topics_by_id.get(topic.topic_id)

@@ -1,7 +1,7 @@
-"""OffsetDelete v0: positions of a group in topics that it does not read.
+"""OffsetDelete v0: deletes a group's offsets of topics that it does not subscribe to.
 
-Partitions that do not exist are refused one by one, and stand first in the answer, as Kafka has them. A group that
-other clients than consumers are in keeps all its positions: nobody can tell what it reads.
+Unknown partitions fail individually and come first in the response, as in Kafka. A non-empty group of a protocol type
+other than consumer keeps all its offsets, because its subscriptions are unknown.
 Deviations: none known.
 """
 

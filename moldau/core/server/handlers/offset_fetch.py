@@ -1,8 +1,8 @@
-"""OffsetFetch v1-10: read a group's positions; -1 where there is none, also for groups and topics nobody knows.
+"""OffsetFetch v1-10: reads a group's offsets; -1 if there is none, also for unknown groups and topics.
 
-v2: null topics mean all, an error of its own beside the partitions'. v5: leader epoch. v6: flexible. v7: an open
-transaction's partitions may be refused. v8: several groups. v9: members of KIP-848 groups say their id and
-epoch, and are held to them. v10: topics by id.
+v2: null topics mean all, a top-level error. v5: leader epoch. v6: flexible. v7: require_stable fails partitions with
+pending transactional offsets. v8: several groups. v9: the member id and epoch of KIP-848 members, which are validated.
+v10: topics by id.
 Deviations: none known.
 """
 
@@ -102,7 +102,7 @@ def _fetch_group(
 
 
 def _with_ids(ctx: Context, topics: list[FetchedTopic]) -> list[FetchedTopic]:
-    """Positions in topics that are gone have no id to be told by."""
+    """Add topic ids. Deleted topics have none and are omitted."""
     named = [(topic, ctx.image.topics_by_name.get(topic.topic)) for topic in topics]
     return [topic._replace(topic_id=image.id) for topic, image in named if image is not None]
 

@@ -42,7 +42,7 @@ def _answer(ctx: Context, topic: str, part: OffsetForLeaderPartition) -> EpochEn
         newer = epoch > partition.leader_epoch
         answer.error_code = ErrorCode.UNKNOWN_LEADER_EPOCH if newer else ErrorCode.FENCED_LEADER_EPOCH
         return answer
-    # The epoch that goes on ends at the log's end, not at the high watermark: whoever wrote with acks=1 may go on
-    # reading behind its own record, and must not be told that the log was cut there.
+    # The current epoch ends at the log end offset, not at the high watermark: an acks=1 producer may go on to read
+    # after its own record, and must not conclude that the log was truncated.
     answer.leader_epoch, answer.end_offset = partition.log.end_offset_for(part.leader_epoch, partition.leader_epoch)
     return answer

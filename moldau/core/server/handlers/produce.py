@@ -1,15 +1,14 @@
 """Produce v3-13. v7: zstd. v9: flexible. v10: leader hints. v13: topics by id.
 
-The batch is checked, gets its offsets and is gathered in this call; the answer leaves once it is written
-(acks=1) or below the high watermark (acks=all), which in `synced` durability means synced. acks=0 is never
-answered, and any error closes the connection, as Kafka does. A partition that is named twice is appended to
-and answered once, with the batch named last.
+The batch is validated, given its offsets and queued for writing in this call. The response is sent once it is written
+(acks=1) or below the high watermark (acks=all), which in `synced` durability means synced. acks=0 gets no response, and
+any error closes the connection, as in Kafka. For a duplicate partition only the last batch is appended.
 
-Where a topic looks at records (`core.log.record_rules`: a codec of its own, keys, oldest timestamps) a batch passes the
-partition's gate first; a large one is held back there and appended later, in order. v8: a refusal names the records.
-acks=all is refused with NOT_ENOUGH_REPLICAS while fewer than min.insync.replicas are in sync.
-With moldau.append.condition=key-version acks=all is needed, and a record whose version does not follow that of its key
-is refused with INVALID_RECORD, before v8 with POLICY_VIOLATION.
+If a topic inspects records (its own codec, required keys, oldest timestamps), a batch first passes the partition's
+validation queue; a large one is held there and appended later, in order. v8: errors name the offending records.
+acks=all fails with NOT_ENOUGH_REPLICAS while fewer than min.insync.replicas are in sync.
+moldau.append.condition=key-version needs acks=all, and rejects a record whose version does not follow that of its key
+with INVALID_RECORD, before v8 with POLICY_VIOLATION.
 
 Deviations: see docs/deviations.md (elsewhere a record broken inside a batch whose CRC is right is stored).
 """
@@ -43,7 +42,7 @@ from moldau.core.server.registry import handles, reads
 from moldau.core.server.session import NO_ANSWER, CloseConnection
 
 ATTRIBUTES_LOW_BYTE = 22  # of a batch header: the byte that holds the codec
-WEIGHT_EACH = 200  # bytes of memory that one partition's piece of an answer takes
+WEIGHT_EACH = 200  # bytes of memory for one partition's part of a response
 CODEC_MASK = 0x07
 ZSTD = 4
 ZSTD_SINCE = 7
@@ -53,7 +52,7 @@ TOPIC_IDS_SINCE = 13
 # Kafka's timeout counts for the other replicas only; here the leader's own disk is waited for, which takes a moment.
 SHORTEST_MS = 500
 
-# Refusals by the validator or the log tell the true log start offset; those made before them do not.
+# Errors from the validator or the log include the log start offset; earlier errors do not.
 _WITH_LOG_START = frozenset(
     {
         ErrorCode.INVALID_RECORD,
@@ -79,7 +78,7 @@ def produce(ctx: Context, request: ProduceRequest | SingleBatch, version: int) -
 
 
 def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
-    """What `_produce` does, for one batch with nothing special about it."""
+    """Fast path of `_produce` for a single ordinary batch."""
     replicas = ctx.services.replicas
     partitions = replicas.by_name.get(single.topic) if single.topic else replicas.by_id.get(single.key)
     index, acks = single.index, single.acks
@@ -92,7 +91,7 @@ def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
     else:
         claimed = partition.gate.glance(single.records) if acks < 0 else None
         result = _REFUSED if claimed is None else partition.appends.append(claimed, partition.leader_epoch)
-        if isinstance(result, Refusal):  # nothing has changed, and the long way knows what to say
+        if isinstance(result, Refusal):  # nothing has changed; the general path builds the error
             return _produce(ctx, single.whole(), version)
     if type(result) is int:
         end_offset = log.end_offset
@@ -120,19 +119,19 @@ def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
 
 
 def _response_of(single: SingleBatch) -> ProduceResponse:
-    """An answer to be filled in."""
+    """An empty response for the batch's partition."""
     topic = TopicProduceResponse(single.topic, ZERO_UUID if single.topic else single.key)
     topic.partition_responses.append(PartitionProduceResponse(single.index))
     return ProduceResponse([topic])
 
 
 class SinglePending(ProducePending):
-    """The answer to a `SingleBatch`, encoded already; what is given with the wait is its version."""
+    """The already encoded response to a `SingleBatch`. The `part` of its wait is the API version."""
 
     __slots__ = ()
 
     def failed(self, part: Any, code: ErrorCode) -> None:
-        """See `ProducePending`. The answer is read back, and put right."""
+        """Decode the response again to put the error into it."""
         self.response = codec.decoder(ProduceResponse, part)(self.response, 0, len(self.response))[0]
         super().failed(self.response.responses[0].partition_responses[0], code)
 
@@ -201,7 +200,7 @@ def _produce(ctx: Context, request: ProduceRequest, version: int) -> Any:
         admission.ask()
     pending.remaining -= 1
     if acks == 0:
-        if pending.remaining:  # something is held back: what becomes of it is known later
+        if pending.remaining:  # a batch is queued, so its result is known only later
             pending.then(lambda late: ctx.hang_up(why) if (why := _failed_of(late)) else None)
         if why := _failed_of(response):
             raise CloseConnection(why)
@@ -212,7 +211,7 @@ def _produce(ctx: Context, request: ProduceRequest, version: int) -> Any:
 def _note_refusal(
     ctx: Context, topic: str | bytes, index: int, records: Any, code: int, partition: Partition | None = None
 ) -> None:
-    """See to it that nothing which the producer sent after this batch is taken before it."""
+    """Record a rejected batch, so that the producer's later batches are not accepted ahead of it."""
     replicas = ctx.services.replicas
     replica = partition or replicas.named(topic, index)
     producers = None if replica is None else replica.log.producers
@@ -220,7 +219,7 @@ def _note_refusal(
 
 
 def _as_the_one_before(partition: Partition, refusal: Refusal, records: Any) -> Refusal:
-    """The refusal of a batch; if it is only out of order because the one before it was refused, that one's."""
+    """If a batch is out of order only because the previous one was rejected, return that one's error."""
     if refusal.code != ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or partition.refused is None:
         return refusal
     return partition.refused.cause(records, partition.log.producers) or refusal
@@ -249,14 +248,14 @@ def _last_of_each(parts: list[PartitionProduceData]) -> list[PartitionProduceDat
 
 
 def _refused_early(records: Any, answer: PartitionProduceResponse, acks: int, version: int) -> bool:
-    """What Kafka refuses before it looks for the partition: no batch at all, zstd too early, acks."""
+    """The checks that Kafka makes before it looks up the partition: a batch is present, zstd's version, acks."""
     found = one_batch(records) if records is not None else Refusal(ErrorCode.INVALID_RECORD)
     if isinstance(found, Refusal):
         if found.code != ErrorCode.INVALID_RECORD:
-            return False  # the log says so
+            return False  # the log reports it
         _refuse(answer, found.code, found.message)
     elif version < ZSTD_SINCE and records[ATTRIBUTES_LOW_BYTE] & CODEC_MASK == ZSTD:
-        _refuse(answer, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd is taken from version 7 of Produce on")
+        _refuse(answer, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd requires Produce version 7 or later")
     elif not -1 <= acks <= 1:
         _refuse(answer, ErrorCode.INVALID_REQUIRED_ACKS)
     else:
@@ -288,7 +287,7 @@ def _append(
         partition.count_failure(ErrorCode.NOT_ENOUGH_REPLICAS)
         return
     if partition.gate is not None and not passed:
-        if acks != -1 and partition.log.config.conditional:  # who is not sure of a version has to hear of it
+        if acks != -1 and partition.log.config.conditional:  # the producer must learn of a version conflict
             _refuse(answer, ErrorCode.INVALID_REQUIRED_ACKS, CONDITIONAL_ACKS)
             partition.count_failure(ErrorCode.INVALID_REQUIRED_ACKS)
             return
@@ -316,7 +315,7 @@ def _append(
         result = _as_the_one_before(partition, result, records)
         _refuse_batch(partition, _known_to(pending, partition, result), answer, records)
         if log.config.conditional and log.end_offset > partition.high_watermark:
-            # A version conflict, perhaps with what is not committed yet: who hears of it shall find it when he reads.
+            # The conflict may be with an uncommitted record. Wait, so that the client finds it when it reads.
             pending.remaining += 1
             partition.wait_committed(log.end_offset, pending, answer)
         return
@@ -338,7 +337,7 @@ def _admit(
     pending: Any,
     admission: Admission | Appended,
 ) -> Outcome | None:
-    """What becomes of a batch whose request has a transactional id; None when it is held, and appended later."""
+    """Append a batch of a transactional request; None if it waits for verification and is appended later."""
 
     def decided(outcome: Outcome, kept: bytes) -> None:
         _append(partition, kept, answer, acks, pending, Appended(outcome), passed=True)
@@ -359,7 +358,7 @@ def _pass_gate(
     pending: Any,
     admission: Admission | Appended | None,
 ) -> bytes | None:
-    """What is to be appended now; None when it is refused, or held back and appended later."""
+    """The records to append now; None if they are rejected, or queued and appended later."""
     gate = partition.gate
     assert gate is not None
 
@@ -380,14 +379,14 @@ def _pass_gate(
 
 
 def _known_to(pending: Any, partition: Partition, refusal: Refusal) -> Refusal:
-    """The refusal in a code that the client knows: for early ones a version conflict would be an unknown error."""
+    """Use a code that the client knows: before v8 a version conflict would be an unknown error."""
     if refusal.records and isinstance(pending, EarlyProducePending) and partition.log.config.conditional:
         return refusal._replace(code=ErrorCode.POLICY_VIOLATION)
     return refusal
 
 
 def _refuse_batch(partition: Partition, refusal: Refusal, answer: PartitionProduceResponse, records: Any) -> None:
-    """Refuse what was not appended: `records`, or a batch that was found to be one before (None)."""
+    """Fill in the error for a batch. `records` is None if it is already known to be exactly one batch."""
     _refuse(answer, refusal.code, refusal.message)
     partition.count_failure(refusal.code)
     if refusal.records:
@@ -404,11 +403,11 @@ def _refuse(answer: PartitionProduceResponse, code: ErrorCode, message: str | No
 
 
 def _failed_of(response: ProduceResponse) -> str:
-    """What nobody is told of acks=0, in words; empty when nothing failed."""
+    """The reason to close an acks=0 connection; empty if nothing failed."""
     for topic in response.responses:
         for part in topic.partition_responses:
             if part.error_code:
                 name = topic.name or (topic.topic_id != ZERO_UUID and topic.topic_id.hex())
                 code = ErrorCode(part.error_code).name
-                return f"acks=0 to {name}-{part.index} failed with {code}; closing is how such a client learns of it"
+                return f"acks=0 to {name}-{part.index} failed with {code}; closing the connection to notify the client"
     return ""

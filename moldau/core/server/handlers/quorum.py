@@ -1,15 +1,15 @@
-"""What replicas of the metadata log ask of each other; `core.quorum` answers all of it.
+"""The Raft APIs of the metadata quorum, all handled by `moldau.core.quorum`.
 
-On controllers' listeners only:
-    Vote v0-2               may another voter lead? v1: directories, where the leader is. v2: pre-votes
-    BeginQuorumEpoch v0-1   another voter leads. v1: directories, where the leader is
-    EndQuorumEpoch v0-1     the leader resigns. v1: directories, where the leader is
-    Fetch v4-18             the metadata log. There is no other topic, and there are no fetch sessions, as in Kafka
-    FetchSnapshot v0-1      a piece of the newest snapshot of the metadata
-    UpdateRaftVoter v0      where a voter listens, and which levels of kraft.version it knows
-On brokers' listeners too:
-    AddRaftVoter v0-1       one more voter. v1: an answer before that is committed
-    RemoveRaftVoter v0      one voter less
+On controller listeners only:
+    Vote v0-2               v1: directories, leader endpoints. v2: pre-votes
+    BeginQuorumEpoch v0-1   announces a new leader. v1: directories, leader endpoints
+    EndQuorumEpoch v0-1     the leader resigns. v1: directories, leader endpoints
+    Fetch v4-18             the metadata log only, without fetch sessions, as in Kafka
+    FetchSnapshot v0-1      a chunk of the newest metadata snapshot
+    UpdateRaftVoter v0      a voter's endpoints and supported levels of kraft.version
+On broker listeners too:
+    AddRaftVoter v0-1       v1: can respond before the change is committed
+    RemoveRaftVoter v0
 """
 
 from __future__ import annotations

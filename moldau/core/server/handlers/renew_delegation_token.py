@@ -1,6 +1,6 @@
 """RenewDelegationToken v1-2 (KIP-48). v2: flexible.
 
-Who owns a token or is named as a renewer may have it last longer, never beyond its longest time.
+A token's owner or renewers may extend it, but never beyond its maximum lifetime.
 Deviations: none known.
 """
 

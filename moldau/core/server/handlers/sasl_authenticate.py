@@ -1,6 +1,6 @@
 """SaslAuthenticate v0-2: one message of the mechanism; v1 says how long the session lasts (KIP-368).
 
-A refusal is answered after `connection.failed.authentication.delay.ms`, then the connection closes.
+A failure is reported after `connection.failed.authentication.delay.ms`, then the connection closes.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def sasl_authenticate(
 def _refuse_later(
     ctx: Context, authentication: Authentication, why: str, pending: Pending[SaslAuthenticateResponse]
 ) -> None:
-    log.info("%s on %s could not prove who it is: %s", ctx.client_host, ctx.listener_name, why)
+    log.info("authentication of %s on %s failed: %s", ctx.client_host, ctx.listener_name, why)
 
     def refuse() -> None:
         pending.complete(SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, why))

@@ -1,7 +1,7 @@
 """SaslHandshake v0-1: v0 is followed by raw tokens, v1 by SaslAuthenticate.
 
-Every answer has the list of enabled mechanisms, also that for a mechanism that is not; the connection closes behind
-that one. On a listener without SASL: ILLEGAL_SASL_STATE, as in Kafka.
+Every response lists the enabled mechanisms. The connection closes after UNSUPPORTED_SASL_MECHANISM. On a listener
+without SASL the result is ILLEGAL_SASL_STATE, as in Kafka.
 """
 
 from __future__ import annotations

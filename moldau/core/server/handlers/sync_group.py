@@ -1,6 +1,6 @@
-"""SyncGroup v0-5: the leader brings the assignment, everyone gets their part.
+"""SyncGroup v0-5: the leader sends the assignment, and each member gets its part.
 
-v3: static members. v4: flexible. v5: protocol type and name, both demanded and compared.
+v3: static members. v4: flexible. v5: protocol type and name, both required and validated.
 Deviations: none known.
 """
 

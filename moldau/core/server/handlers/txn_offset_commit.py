@@ -1,8 +1,8 @@
-"""TxnOffsetCommit v0-5: store a group's positions with a transaction; they count once it is committed.
+"""TxnOffsetCommit v0-5: stores a group's offsets in a transaction; they take effect when it commits.
 
 v2: leader epoch; COORDINATOR_LOAD_IN_PROGRESS where older versions say COORDINATOR_NOT_AVAILABLE, since their clients
-may crash on it. v3: the member that read so far, which is checked. v4: TRANSACTION_ABORTABLE where older versions say
-INVALID_TXN_STATE. v5 (KIP-890): the group comes into the transaction by itself.
+may crash on it. v3: the consumer's member id, which is validated. v4: TRANSACTION_ABORTABLE where older versions say
+INVALID_TXN_STATE. v5 (KIP-890): the group is added to the transaction implicitly.
 Deviations: none known.
 """
 
@@ -37,7 +37,7 @@ def txn_offset_commit(
 ) -> TxnOffsetCommitResponse | Pending[TxnOffsetCommitResponse]:
     response = TxnOffsetCommitResponse()
     offsets: list[CommittedOffset] = []
-    parts: list[TxnOffsetCommitResponsePartition] = []  # the answer to each of `offsets`
+    parts: list[TxnOffsetCommitResponsePartition] = []  # the result for each of `offsets`
     for topic in request.topics:
         image = ctx.image.topics_by_name.get(topic.name)
         answers = [TxnOffsetCommitResponsePartition(part.partition_index) for part in topic.partitions]
@@ -70,7 +70,7 @@ def txn_offset_commit(
 def _commit(
     ctx: Context, request: TxnOffsetCommitRequest, offsets: list[CommittedOffset], version: int
 ) -> Answer[list[ErrorCode]]:
-    """Have the transaction's coordinator say that the group is in it, then the group's store the positions."""
+    """Have the transaction coordinator add or verify the group's partition, then store the offsets."""
     transactions = ctx.services.admissions.coordinator
     name, caller = request.transactional_id, Caller(request.producer_id, request.producer_epoch)
     partition = (OFFSETS_TOPIC, ctx.groups.partition_for(request.group_id))

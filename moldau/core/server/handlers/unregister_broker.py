@@ -1,6 +1,6 @@
-"""UnregisterBroker v0: a broker that will not come back is forgotten, once it is committed.
+"""UnregisterBroker v0: removes a broker for good, and responds once that is committed.
 
-Deviations: the active controller refuses to forget the broker in its own process (INVALID_REQUEST).
+Deviations: the active controller does not unregister the broker in its own process (INVALID_REQUEST).
 """
 
 from __future__ import annotations

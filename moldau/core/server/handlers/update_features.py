@@ -1,6 +1,6 @@
-"""UpdateFeatures v0-2. v1: upgrade types, and only to validate. v2: no results by feature.
+"""UpdateFeatures v0-2. v1: upgrade types, validate_only. v2: no per-feature results.
 
-All features get their levels or none does; the answer comes when they are committed. Deviations: none known.
+All features are updated or none; responds once the change is committed. Deviations: none known.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def update_features(ctx: Context, request: UpdateFeaturesRequest, version: int) 
             answer.complete(UpdateFeaturesResponse(0, outcome.code, outcome.message))
             return
         names = dict.fromkeys(update.feature for update in request.feature_updates)
-        results = [UpdatableFeatureResult(name, ErrorCode.NONE, "NONE") for name in names]  # so says Kafka
+        results = [UpdatableFeatureResult(name, ErrorCode.NONE, "NONE") for name in names]  # as in Kafka
         answer.complete(UpdateFeaturesResponse(error_message=None, results=results))
 
     updates = [_update(each, version) for each in request.feature_updates]

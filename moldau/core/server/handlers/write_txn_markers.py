@@ -1,7 +1,7 @@
-"""WriteTxnMarkers v1-2: transactions end in partitions of this broker, as a coordinator or an administrator says.
+"""WriteTxnMarkers v1-2: writes commit or abort markers to this broker's partitions.
 
-`kafka-transactions abort` ends a transaction by it that its coordinator has forgotten. v2: the version of the
-transaction, by which a marker of KIP-890 must have a newer epoch than the transaction.
+Coordinators send it, and `kafka-transactions abort` does for a hanging transaction. v2: the transaction version; a
+KIP-890 marker must have a newer epoch than the transaction.
 Deviations: none known.
 """
 
@@ -44,7 +44,7 @@ def write_txn_markers(
 
 
 def _response(markers: list[WritableTxnMarker], errors: list[ErrorCode]) -> WriteTxnMarkersResponse:
-    """One result for each producer: Apache Kafka's coordinator overlooks all but the last, and waits for ever."""
+    """One result per producer: Apache Kafka's coordinator would ignore all but the last, and wait forever."""
     producers: dict[int, dict[str, dict[int, ErrorCode]]] = {}
     error = iter(errors)
     for asked in markers:

@@ -1,8 +1,7 @@
-"""Regular expressions of schemas, matched in time that grows with the text only.
+"""Matches the ECMA-262 regular expressions of JSON Schema in bounded time.
 
-JSON Schema writes them as JavaScript does. Python's `re` tries every way to match, which takes for ever on texts made
-for it; here all ways advance together, one character at a time. Back references and looking behind are not known:
-`compiled` gives None for patterns that have them.
+Python's `re` backtracks, which can take exponential time; this engine simulates an NFA. Back references and lookbehind
+are not supported: `compiled` returns None for them.
 """
 
 from __future__ import annotations
@@ -25,8 +24,11 @@ _WORD: Final = _DIGITS | frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQR
 
 
 class Step(NamedTuple):
-    """One instruction: `test` takes a character and goes to `to[0]`; "fork" goes to all of `to`; "begin", "end", "edge"
-    and "inside" look at the position; "ahead" and "not ahead" match a program of their own from here on."""
+    """One NFA instruction.
+
+    "take" consumes a character that passes `test` and goes to `to[0]`; "fork" goes to all of `to`; "begin", "end",
+    "edge" and "inside" assert the position; "ahead" and "not ahead" match `inner` from here on.
+    """
 
     kind: str
     to: tuple[int, ...] = ()
@@ -35,7 +37,7 @@ class Step(NamedTuple):
 
 
 class Unknown(Exception):
-    """Syntax that is not known here."""
+    """The pattern is invalid, too large, or uses unsupported syntax."""
 
 
 class Pattern:
@@ -67,7 +69,7 @@ class Pattern:
         return False
 
     def _spread(self, threads: set[int], text: str, position: int, cost: list[int]) -> tuple[list[int], bool]:
-        """Follow everything that takes no character; what waits for one, and whether the end was reached."""
+        """Epsilon closure: return the steps that wait for a character, and whether the pattern has matched."""
         seen, stack = set(threads), list(threads)
         waiting: list[int] = []
         while stack:
@@ -104,7 +106,7 @@ class Pattern:
 
 @lru_cache(maxsize=1000)
 def compiled(source: str) -> Pattern | None:
-    """The pattern; None where it has syntax that is not known here."""
+    """The compiled pattern; None if its syntax is not supported."""
     try:
         return _Compiler(source).pattern()
     except (Unknown, ValueError, IndexError):
@@ -112,7 +114,7 @@ def compiled(source: str) -> Pattern | None:
 
 
 class _Compiler:
-    """Writes steps while it reads. Fragments are built from the front; a fragment ends where the next one begins."""
+    """Emits steps while it parses. Fragments are built from the front; each ends where the next begins."""
 
     def __init__(self, source: str) -> None:
         self._source = source

@@ -80,7 +80,7 @@ def test_what_is_no_pattern(pattern: str) -> None:
 def test_groups_within_groups_are_bounded() -> None:
     depth = regex_syntax.DEPTH_MAX
     parse("(" * depth + ")" * depth)
-    with pytest.raises(BadPattern, match="groups within each other"):
+    with pytest.raises(BadPattern, match="nested groups"):
         parse("(" * 1_000)
 
 

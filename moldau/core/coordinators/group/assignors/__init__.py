@@ -1,7 +1,7 @@
-"""Server-side assignors of KIP-848 groups: who shall read which partitions.
+"""Server-side assignors of KIP-848 groups.
 
-An assignor is pure and deterministic: the same members and topics give the same assignment, also after a restart.
-What never lives here: epochs, who has given up what already (`consumer.reconciling` does that), configuration.
+An assignor is pure and deterministic: the same members and topics give the same assignment, also after a restart. It
+knows nothing of epochs or of revocations in progress.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ class Assignor(Protocol):
 
     @property
     def name(self) -> str:
-        """What members and `group.consumer.assignors` call it."""
+        """The name that members and `group.consumer.assignors` use."""
 
     def assign(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
-        """Partitions by member id, with an entry for every member; `topics` are partition counts by topic id.
+        """Return partitions by member id, for every member. `topics` holds partition counts by topic id.
 
-        Every partition that anybody subscribes to goes to exactly one member who subscribes to its topic.
+        Every partition of a subscribed topic goes to exactly one member that subscribes to the topic.
         """

@@ -1,4 +1,4 @@
-"""The assignors there are, by the names that `group.consumer.assignors` and members call them."""
+"""The built-in assignors, by the names that members and `group.consumer.assignors` use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Neighbouring partitions to each member, topic by topic: partitions with the same index meet at the same member."""
+"""The range assignor: contiguous partitions per topic, so that co-partitioned topics meet at the same member."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from moldau.core.coordinators.group.assignors import Partitions, Subscriber
 
 
 class RangeAssignor:
-    """Each topic in equal ranges over its subscribers, in the order of their instance ids, then of their member ids."""
+    """Splits each topic into equal ranges over its subscribers, ordered by instance id, then by member id."""
 
     name = "range"
 
     def assign(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
-        """See `Assignor`."""
         assigned: dict[str, dict[bytes, frozenset[int]]] = {member_id: {} for member_id in members}
         ordered = sorted(members, key=lambda member_id: _place(member_id, members[member_id]))
         for topic_id, count in topics.items():
@@ -30,5 +29,5 @@ class RangeAssignor:
 
 
 def _place(member_id: str, member: Subscriber) -> tuple[bool, str]:
-    # A static member keeps its place, and so its range, whatever its member id is this time.
+    # A static member keeps its position, and so its range, when its member id changes.
     return (member.instance_id is None, member.instance_id or member_id)

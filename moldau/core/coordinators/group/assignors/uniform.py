@@ -1,8 +1,8 @@
-"""As many partitions to each member as to any other, and as few as possible change hands.
+"""The uniform assignor: balances partitions over the members and moves as few as possible.
 
-Balance comes before stickiness, and racks do not count, as in Kafka 4.3. Where all members read the same topics, shares
-differ by one at most and no other such assignment moves less. Where they do not, topics are levelled one after the
-other among their readers until no single partition can move from a larger to a smaller share.
+Balance comes before stickiness and racks are ignored, as in Kafka 4.3. With homogeneous subscriptions, shares differ by
+at most one and no other such assignment moves fewer partitions. With heterogeneous ones, each topic in turn is balanced
+among its subscribers until no partition can move from a larger share to a smaller one.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from heapq import heapify, heappop, heapreplace
 
 from moldau.core.coordinators.group.assignors import Partitions, Subscriber
 
-# Members whose topics overlap like a chain come to rest slowly: each round about halves what is left to level.
+# Subscriptions that overlap like a chain converge slowly: each round about halves the remaining imbalance.
 ROUNDS_MAX = 16
 
 
@@ -22,7 +22,6 @@ class UniformAssignor:
     name = "uniform"
 
     def assign(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
-        """See `Assignor`."""
         if not members:
             return {}
         hands = _Hands(members, topics)
@@ -34,7 +33,7 @@ class UniformAssignor:
 
 
 class _Hands:
-    """Who holds what while an assignment is made: at first, what each member had and still reads."""
+    """The assignment under construction. It starts with each member's previous partitions of subscribed topics."""
 
     def __init__(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> None:
         self._members = members
@@ -46,7 +45,7 @@ class _Hands:
             member = members[member_id]
             mine = self.held[member_id] = {}
             for topic_id in sorted(member.owned.keys() & member.topics & free.keys()):
-                # Taken out of what is free: whatever a log says, a partition has one owner.
+                # Only free partitions count, so that each has one owner whatever the log contains.
                 mine[topic_id] = sorted(member.owned[topic_id] & free[topic_id])
                 free[topic_id].difference_update(mine[topic_id])
         self.free = {topic_id: sorted(partitions) for topic_id, partitions in free.items() if partitions}
@@ -57,7 +56,7 @@ class _Hands:
         self.sizes[member_id] += len(partitions)
 
     def take(self, member_id: str, topic_id: bytes, count: int) -> list[int]:
-        """`count` partitions of a topic from who holds them: first those that came last, so that old ones stay."""
+        """Take `count` partitions of a topic from a member, newest first, so that its old ones stay."""
         mine = self.held[member_id][topic_id]
         taken = mine[-count:]
         del mine[-count:]
@@ -74,7 +73,7 @@ class _Hands:
 
 
 def _share_evenly(hands: _Hands) -> None:
-    """For members who all read the same: the larger shares go to those who hold most, so that they give up less."""
+    """Homogeneous subscriptions: the members that own most get the larger shares, so that they revoke less."""
     share, larger_shares = divmod(sum(hands.counts.values()), len(hands.held))
     shares = dict.fromkeys(hands.held, share)
     for member_id in sorted(hands.held, key=lambda member_id: -min(hands.sizes[member_id], share + 1))[:larger_shares]:
@@ -95,7 +94,7 @@ def _share_evenly(hands: _Hands) -> None:
 
 
 class _Levelling:
-    """For members who read different topics."""
+    """Balances members with heterogeneous subscriptions."""
 
     def __init__(self, hands: _Hands, members: Mapping[str, Subscriber]) -> None:
         self._hands = hands
@@ -103,7 +102,7 @@ class _Levelling:
         for member_id in hands.held:
             for topic_id in members[member_id].topics & hands.counts.keys():
                 self._readers[topic_id].append(member_id)
-        # Topics with the fewest readers for their size first: the others can still make up for what they do.
+        # Topics with the fewest subscribers per partition come first: the others can still compensate for them.
         self._topics = sorted(hands.counts, key=self._place)
 
     def _place(self, topic_id: bytes) -> tuple[float, int, bytes]:
@@ -119,7 +118,7 @@ class _Levelling:
                 return
 
     def _hand_out(self, topic_id: bytes) -> None:
-        """Each partition that nobody has goes to the reader with the smallest share."""
+        """Give each unassigned partition to the subscriber with the smallest share."""
         smallest = self._by_size(self._readers[topic_id], 1)
         for partition in self._hands.free.get(topic_id, ()):
             size, member_id = smallest[0]
@@ -136,8 +135,8 @@ class _Levelling:
         smallest = self._by_size(readers, 1)
         largest = self._by_size([member_id for member_id in readers if hands.held[member_id].get(topic_id)], -1)
         moved = False
-        # Nobody both gives and takes here: the larger shares only fall and the smaller ones only grow, until they
-        # meet. So what either heap says of a member of the other kind is out of date, and never comes to its top.
+        # No member both gives and takes here: larger shares only shrink and smaller ones only grow until they meet. So
+        # a heap's stale entries (members of the other kind) never reach its top.
         while largest:
             (minus_most, giver), (least, taker) = largest[0], smallest[0]
             if -minus_most - least <= 1:

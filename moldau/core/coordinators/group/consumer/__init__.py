@@ -1,1 +1,1 @@
-"""Consumer groups of KIP-848: the coordinator assigns, and each member is led to its target by its heartbeats."""
+"""KIP-848 consumer groups: the coordinator computes a target assignment, and heartbeats reconcile members with it."""

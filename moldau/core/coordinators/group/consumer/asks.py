@@ -1,4 +1,4 @@
-"""What may be asked of a consumer group and what it answers: plain values, free of protocol versions."""
+"""Parameters and results of KIP-848 group operations, independent of protocol versions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from moldau.core.coordinators.group.states import ConsumerGroupState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerHeartbeat:
-    """A member joins, lives or leaves, by its epoch. None, or a timeout of -1, where nothing has changed."""
+    """A ConsumerGroupHeartbeat request. Unchanged fields are None, or -1 for the timeout."""
 
     group_id: str
     member_id: str
@@ -27,18 +27,18 @@ class ConsumerHeartbeat:
     regex: str | None = None
     assignor: str | None = None
     owned: Partitions | None = None
-    # Which topics the client may know of: a regular expression matches no others. None: all of them.
+    # Limits regular expressions to the topics that the client may describe. None: all topics.
     may_describe: Callable[[str], bool] | None = None
 
     @property
     def is_full(self) -> bool:
-        """Whether it says everything: its sender has lost an answer, and wants to hear its partitions again."""
+        """Whether all fields are set: the member lost a response and needs its assignment again."""
         reads = self.topics is not None or self.regex is not None
         return reads and self.rebalance_timeout_ms != -1 and self.owned is not None
 
 
 class HeartbeatAnswer(NamedTuple):
-    """A member's epoch and, where it has to know, the partitions it may read; or a refusal."""
+    """The member's epoch and, if it needs it, its assignment; or an error."""
 
     error: ErrorCode = ErrorCode.NONE
     message: str | None = None
@@ -49,8 +49,6 @@ class HeartbeatAnswer(NamedTuple):
 
 
 class DescribedConsumer(NamedTuple):
-    """A member as an administrator sees it."""
-
     member_id: str
     instance_id: str | None
     rack_id: str | None
@@ -65,8 +63,6 @@ class DescribedConsumer(NamedTuple):
 
 
 class DescribedConsumerGroup(NamedTuple):
-    """A group as an administrator sees it."""
-
     group_id: str
     state: ConsumerGroupState
     epoch: int

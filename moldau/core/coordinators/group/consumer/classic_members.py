@@ -1,8 +1,7 @@
-"""Members of a consumer group that speak the classic protocol (online migration).
+"""Classic-protocol members of a KIP-848 group (online migration).
 
-The coordinator assigns to them as to the others. A step to the target, which others take with a heartbeat, is a join of
-theirs: their heartbeats say when to come for it (REBALANCE_IN_PROGRESS), and the sync that follows brings what they may
-read. What never lives here: timers, whole groups that change their kind (`migration`).
+They get a target assignment like all members, but reconcile by rejoining: their heartbeat returns
+REBALANCE_IN_PROGRESS, the join takes one reconciliation step, and the following sync returns their partitions.
 """
 
 from __future__ import annotations
@@ -26,16 +25,16 @@ from moldau.core.metadata.image import ClusterImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 
 
-def supports(group: ConsumerGroup, ask: Join) -> bool:
-    """Whether a member comes with a protocol that all classic members offer."""
-    if ask.protocol_type != CONSUMER or not ask.protocols:
+def supports(group: ConsumerGroup, request: Join) -> bool:
+    """Whether a joining member offers a protocol that all classic members offer."""
+    if request.protocol_type != CONSUMER or not request.protocols:
         return False
     offers = [{name for name, _ in each.classic.protocols} for each in group.subscriptions.values() if each.classic]
-    return any(all(name in offered for offered in offers) for name, _ in ask.protocols)
+    return any(all(name in offered for offered in offers) for name, _ in request.protocols)
 
 
 def check_instance(group: ConsumerGroup, member_id: str, instance_id: str | None) -> ErrorCode:
-    """Whether a request comes from a member, and from the instance's present owner."""
+    """Check that the sender is a member and the current owner of its instance id."""
     if instance_id is not None:
         known_as = group.instances.get(instance_id)
         if known_as is not None and known_as != member_id:
@@ -45,38 +44,37 @@ def check_instance(group: ConsumerGroup, member_id: str, instance_id: str | None
     return ErrorCode.NONE if member_id in group.subscriptions else ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def join(group: ConsumerGroup, ask: Join, member_id: str, rules: Rules) -> Draft | ErrorCode:
-    """The group after a join that it supports."""
-    if ask.instance_id is not None and ask.member_id != NO_MEMBER:
-        error = check_instance(group, ask.member_id, ask.instance_id)
+def join(group: ConsumerGroup, request: Join, member_id: str, rules: Rules) -> Draft | ErrorCode:
+    """The group after a join whose protocols it supports."""
+    if request.instance_id is not None and request.member_id != NO_MEMBER:
+        error = check_instance(group, request.member_id, request.instance_id)
         if error is not ErrorCode.NONE:
             return error
     try:
-        wanted = embedded.read(ConsumerProtocolSubscription, ask.protocols[0][1])
+        wanted = embedded.read(ConsumerProtocolSubscription, request.protocols[0][1])
     except CorruptData:
         return ErrorCode.UNKNOWN_SERVER_ERROR
     owned = embedded.owned_of(wanted, rules.image)
-    if owned and member_id not in group.subscriptions and ask.instance_id is None:
-        return (
-            ErrorCode.UNKNOWN_MEMBER_ID
-        )  # its session is over, and what it reads may be another's: it has to hear that
+    if owned and member_id not in group.subscriptions and request.instance_id is None:
+        # Its session expired and its partitions may have a new owner, so it must drop them first.
+        return ErrorCode.UNKNOWN_MEMBER_ID
     draft = Draft(group)
-    before = take_place(draft, member_id, ask.instance_id)
+    before = take_place(draft, member_id, request.instance_id)
     after = Subscription(
-        instance_id=ask.instance_id or before.instance_id,
+        instance_id=request.instance_id or before.instance_id,
         rack_id=wanted.rack_id or before.rack_id,
-        client_id=ask.client_id,
-        client_host=ask.client_host,
-        rebalance_timeout_ms=ask.rebalance_timeout_ms,
+        client_id=request.client_id,
+        client_host=request.client_host,
+        rebalance_timeout_ms=request.rebalance_timeout_ms,
         topics=frozenset(wanted.topics),
-        classic=ClassicMember(ask.session_timeout_ms, ask.protocols),
+        classic=ClassicMember(request.session_timeout_ms, request.protocols),
     )
     refusal = advance(draft, member_id, (before, after), owned, rules)
     return refusal.code if isinstance(refusal, Refusal) else draft
 
 
 def joined(group: ConsumerGroup, member_id: str) -> JoinAnswer:
-    """The member's epoch as a generation, which nobody leads."""
+    """A join result with the member's epoch as the generation, and no leader."""
     return JoinAnswer(
         member_id=member_id,
         generation=group.standing(member_id).epoch,
@@ -95,34 +93,34 @@ def check_member(group: ConsumerGroup, member_id: str, instance_id: str | None, 
     return error
 
 
-def sync(group: ConsumerGroup, ask: Sync, image: ClusterImage) -> SyncAnswer | ErrorCode:
-    """What the member may read, in the form of its protocol."""
-    error = check_member(group, ask.member_id, ask.instance_id, ask.generation)
+def sync(group: ConsumerGroup, request: Sync, image: ClusterImage) -> SyncAnswer | ErrorCode:
+    """The member's assignment, encoded for the classic consumer protocol."""
+    error = check_member(group, request.member_id, request.instance_id, request.generation)
     if error is not ErrorCode.NONE:
         return error
-    subscription = group.subscriptions[ask.member_id]
+    subscription = group.subscriptions[request.member_id]
     protocol = _protocol(subscription)
-    if ask.protocol_type not in (None, CONSUMER) or ask.protocol not in (None, protocol):
+    if request.protocol_type not in (None, CONSUMER) or request.protocol not in (None, protocol):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-    standing = group.standing(ask.member_id)
-    if standing.epoch < group.target_epoch.epoch and standing.state is not MemberState.UNREVOKED_PARTITIONS:
+    current = group.standing(request.member_id)
+    if current.epoch < group.target_epoch.epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
         return ErrorCode.REBALANCE_IN_PROGRESS
     assert subscription.classic is not None
     version = embedded.version_of(subscription.classic.protocols[0][1])
-    assignment = embedded.write_assignment(only_partitions(standing.assigned), image, version)
+    assignment = embedded.write_assignment(only_partitions(current.assigned), image, version)
     return SyncAnswer(CONSUMER, protocol, assignment)
 
 
 def must_join(group: ConsumerGroup, member_id: str, rules: Rules) -> bool:
-    """Whether a classic member has a step to take: towards its target, or to have one made."""
-    standing = group.standing(member_id)
-    if standing.state is MemberState.UNREVOKED_PARTITIONS or standing.epoch < group.target_epoch.epoch:
+    """Whether a classic member must rejoin, to reconcile or to trigger a new target assignment."""
+    current = group.standing(member_id)
+    if current.state is MemberState.UNREVOKED_PARTITIONS or current.epoch < group.target_epoch.epoch:
         return True
     if may_assign(group, rules) or _has_other_topics(group, rules.image):
         return True
     target = group.target.get(member_id, NO_PARTITIONS)
-    return standing.state is MemberState.UNRELEASED_PARTITIONS and any(
-        partition not in standing.assigned.get(topic_id, ()) and group.is_free_for(member_id, topic_id, partition)
+    return current.state is MemberState.UNRELEASED_PARTITIONS and any(
+        partition not in current.assigned.get(topic_id, ()) and group.is_free_for(member_id, topic_id, partition)
         for topic_id, partitions in target.items()
         for partition in partitions
     )
@@ -135,7 +133,7 @@ def _has_other_topics(group: ConsumerGroup, image: ClusterImage) -> bool:
 
 
 def leaving(group: ConsumerGroup, leavers: Iterable[Leaver]) -> list[tuple[str, ErrorCode]]:
-    """Who goes, by member id, and whether there was such a member. Members of both protocols may be named."""
+    """The member id and error code of each leaving member, of either protocol."""
     found = []
     for who in leavers:
         member_id, error = who.member_id, ErrorCode.NONE

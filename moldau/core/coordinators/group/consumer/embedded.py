@@ -1,8 +1,6 @@
-"""What members of the classic protocol say in bytes that brokers pass on: read, and written, where both protocols meet.
+"""The embedded consumer protocol: subscriptions and assignments of classic members, decoded for online migration.
 
-    int16 version | ConsumerProtocolSubscription or ConsumerProtocolAssignment
-
-What never lives here: who is a member, what a group does.
+int16 version | ConsumerProtocolSubscription or ConsumerProtocolAssignment
 """
 
 from __future__ import annotations
@@ -28,31 +26,31 @@ _VERSION = struct.Struct(">h")
 
 
 def version_of(data: bytes) -> int:
-    """The version of a member's metadata, as far as we know it. Raises CorruptData."""
+    """The version of a member's metadata, capped at the newest that we know. Raises CorruptData."""
     version: int = _VERSION.unpack_from(data)[0] if len(data) >= _VERSION.size else -1
     if version < 0:
-        raise CorruptData("a subscription or an assignment begins with its version")
+        raise CorruptData("a subscription or assignment must begin with its version")
     return min(version, NEWEST)
 
 
 def read(kind: type[M], data: bytes) -> M:
-    """Raises CorruptData. Newer versions than ours begin like ours."""
+    """Decode a message; newer versions only append fields. Raises CorruptData."""
     message, _ = codec.decoder(kind, version_of(data))(data, _VERSION.size, len(data))
     return message
 
 
 def owned_of(subscription: ConsumerProtocolSubscription, image: ClusterImage) -> Partitions:
-    """What a member says it has."""
+    """The partitions that a member reports as owned."""
     return _by_id([(each.topic, each.partitions) for each in subscription.owned_partitions], image)
 
 
 def assigned_of(assignment: ConsumerProtocolAssignment, image: ClusterImage) -> Partitions:
-    """What a leader gave a member."""
+    """The partitions that the leader assigned to a member."""
     return _by_id([(each.topic, each.partitions) for each in assignment.assigned_partitions], image)
 
 
 def write_assignment(partitions: Partitions, image: ClusterImage, version: int) -> bytes:
-    """An assignment for a member that speaks `version`. Topics that are gone are left out."""
+    """Encode an assignment in `version`, without deleted topics."""
     topics = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
     named = sorted((topic.name, sorted(each)) for topic, each in topics if topic is not None)
     message = ConsumerProtocolAssignment([AssignedPartitions(name, each) for name, each in named])

@@ -1,11 +1,11 @@
-"""The state of one consumer group. `apply` is the only thing that changes it, live and at recovery.
+"""The state of one KIP-848 group. Only `apply` changes it, live and at recovery.
 
-    group epoch     rises with what its members read, with who they are, and with the topics
-    target epoch    the group epoch that partitions were last spread for
-    member epochs   the target that each member has come to
+    group epoch     rises when subscriptions, members or topics change
+    target epoch    the group epoch for which the target assignment was computed
+    member epochs   the target epoch that each member has reached
 
-A decision needs to see what its first records will do before it makes the next: it works on a `Draft`, a copy of the
-group that notes every change it is given. What never lives here: rules (`heartbeats`, `reconciling`), timers.
+A decision must see the effect of its first records before it writes the next. So it works on a draft: a copy of the
+group that collects a record for every change.
 """
 
 from __future__ import annotations
@@ -32,9 +32,10 @@ NO_PARTITIONS: Partitions = {}
 
 
 class ConsumerGroup:
-    """One group. Members have a subscription, a standing and a target, each by member id."""
+    """One group. Each member has a subscription, a current assignment and a target assignment."""
 
     __slots__ = (
+        "assignments",
         "epoch",
         "group_id",
         "has_topics_record",
@@ -42,7 +43,6 @@ class ConsumerGroup:
         "owners",
         "regexes",
         "seen_topics",
-        "standings",
         "subscriptions",
         "target",
         "target_epoch",
@@ -54,45 +54,43 @@ class ConsumerGroup:
         self.epoch = FIRST_EPOCH
         self.topics_hash = 0
         self.subscriptions: dict[str, Subscription] = {}
-        self.standings: dict[str, Standing] = {}
+        self.assignments: dict[str, Standing] = {}
         self.target: dict[str, Partitions] = {}
         self.target_epoch = TargetEpoch(FIRST_EPOCH)
         self.regexes: dict[str, ResolvedRegex] = {}
         self.instances: dict[str, str] = {}  # instance id -> member id
-        self.owners: dict[tuple[bytes, int], str] = {}  # what anybody has, or has still to give up -> member id
-        self.has_topics_record = False  # Kafka up to 4.0 wrote one; it is taken away when the group next changes
-        # The topics that `topics_hash` was last compared with: never in the log.
+        self.owners: dict[tuple[bytes, int], str] = {}  # assigned or not yet revoked partition -> member id
+        self.has_topics_record = False  # written by Kafka up to 4.0; deleted when the group next changes
+        # The topics that `topics_hash` was last compared with. Not persisted.
         self.seen_topics: Mapping[str, Any] | None = None
 
     @property
     def state(self) -> ConsumerGroupState:
-        """How far the group has come as a whole."""
         if not self.subscriptions:
             return ConsumerGroupState.EMPTY
         epoch = self.target_epoch.epoch
         if self.epoch > epoch:
             return ConsumerGroupState.ASSIGNING
         for member_id in self.subscriptions:
-            standing = self.standing(member_id)
-            if standing.state is not MemberState.STABLE or standing.epoch != epoch:
+            current = self.standing(member_id)
+            if current.state is not MemberState.STABLE or current.epoch != epoch:
                 return ConsumerGroupState.RECONCILING
         return ConsumerGroupState.STABLE
 
     def standing(self, member_id: str) -> Standing:
-        """Where a member is."""
-        return self.standings.get(member_id, NEWCOMER)
+        return self.assignments.get(member_id, NEWCOMER)
 
     def is_free_for(self, member_id: str, topic_id: bytes, partition: int) -> bool:
-        """Whether nobody else has a partition."""
+        """Whether no other member owns the partition."""
         return self.owners.get((topic_id, partition), member_id) == member_id
 
     def topics_of(self, subscription: Subscription) -> frozenset[str]:
-        """The names of the topics that a member reads, whether they exist or not."""
+        """The names of the topics that a member subscribes to, existing or not."""
         resolved = self.regexes.get(subscription.regex) if subscription.regex else None
         return subscription.topics if resolved is None else subscription.topics | resolved.topics
 
     def topics(self) -> frozenset[str]:
-        """The names of the topics that anybody reads."""
+        """The names of the topics that any member subscribes to."""
         named = {each.topics for each in self.subscriptions.values()}
         patterns = {each.regex for each in self.subscriptions.values()} & self.regexes.keys()
         return frozenset().union(*named, *(self.regexes[pattern].topics for pattern in patterns))
@@ -100,7 +98,7 @@ class ConsumerGroup:
     def apply(self, change: Change) -> None:
         """Replay one change."""
         kind, name, value = change.kind, change.name, change.value
-        if kind is Kind.STANDING:
+        if kind is Kind.ASSIGNMENT:
             self._stand(name, value)
         elif kind is Kind.MEMBER:
             self._subscribe(name, value)
@@ -123,19 +121,19 @@ class ConsumerGroup:
         if subscription is not None and subscription.instance_id:
             self.instances[subscription.instance_id] = member_id
 
-    def _stand(self, member_id: str, standing: Standing | None) -> None:
-        before = self.standings.get(member_id)
+    def _stand(self, member_id: str, current: Standing | None) -> None:
+        before = self.assignments.get(member_id)
         if before is not None:
             for place in _places(before.assigned, before.revoking):
                 if self.owners.get(place) == member_id:
                     del self.owners[place]
-        _put(self.standings, member_id, standing)
-        if standing is not None:
-            self.owners.update(dict.fromkeys(_places(standing.assigned, standing.revoking), member_id))
+        _put(self.assignments, member_id, current)
+        if current is not None:
+            self.owners.update(dict.fromkeys(_places(current.assigned, current.revoking), member_id))
 
 
 class Draft(ConsumerGroup):
-    """A group as it will be when the changes that were put into it are in the log."""
+    """A group as it will be once `records` are in the log."""
 
     __slots__ = ("records",)
 
@@ -143,7 +141,7 @@ class Draft(ConsumerGroup):
         super().__init__(group.group_id)
         self.epoch, self.topics_hash = group.epoch, group.topics_hash
         self.subscriptions = dict(group.subscriptions)
-        self.standings = dict(group.standings)
+        self.assignments = dict(group.assignments)
         self.target, self.target_epoch = dict(group.target), group.target_epoch
         self.regexes = dict(group.regexes)
         self.instances = dict(group.instances)
@@ -152,14 +150,14 @@ class Draft(ConsumerGroup):
         self.records: list[StoredRecord] = []
 
     def put(self, kind: Kind, value: object, name: str = "") -> None:
-        """Make a change, and note its record."""
+        """Apply a change and collect its record."""
         change = Change(self.group_id, kind, name, value)
         self.apply(change)
         self.records.append(encode(change))
 
     def remove_member(self, member_id: str) -> None:
-        """Take everything away that is known of a member. Its partitions go first: they must never seem nobody's."""
-        for kind in (Kind.STANDING, Kind.TARGET_OF_MEMBER, Kind.MEMBER):
+        """Delete a member's records, its assignment first, so that no partition is owned by an unknown member."""
+        for kind in (Kind.ASSIGNMENT, Kind.TARGET_OF_MEMBER, Kind.MEMBER):
             self.put(kind, None, member_id)
 
 

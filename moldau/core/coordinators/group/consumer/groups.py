@@ -1,8 +1,4 @@
-"""The consumer groups of one shard: who asks which, and what comes due.
-
-Decides heartbeats, departures and timers into records and answers, and replays records. What never lives here: how a
-heartbeat is decided (`heartbeats`), committed offsets, classic groups.
-"""
+"""The KIP-848 groups of one shard: routes their requests, runs their timers and replays their records."""
 
 from __future__ import annotations
 
@@ -48,12 +44,12 @@ SESSION_TIMEOUT = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL = "consumer.heartbeat.interval.ms"
 ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms"
 
-# What may come due for a member. A classic one has to join when it is told to, and to sync after that.
+# A member's timers. A classic member has deadlines to rejoin and then to sync.
 _MEMBER_TIMERS = (TimerKind.SESSION, TimerKind.REVOKE, TimerKind.JOIN, TimerKind.SYNC)
 
 
 class World:
-    """What changes around the groups while they work: the committed metadata, and the setting that is dynamic."""
+    """The inputs of all groups that change at run time: the committed metadata and one dynamic setting."""
 
     __slots__ = ("assignment_interval_ms", "image")
 
@@ -85,81 +81,79 @@ class ConsumerGroups:
     # Members
 
     def heartbeat(
-        self, ask: ConsumerHeartbeat, classic: ClassicGroup | None, now: Moment, out: Decision
+        self, request: ConsumerHeartbeat, classic: ClassicGroup | None, now: Moment, out: Decision
     ) -> HeartbeatAnswer:
-        """A member joins, lives or leaves. A `classic` group of that name becomes a consumer group for who joins."""
-        group = self.by_id.get(ask.group_id)
+        """Handle a heartbeat. A join upgrades the `classic` group of the same id, if there is one."""
+        group = self.by_id.get(request.group_id)
         if group is not None:
-            return self._decide(group, ask, now, out)
-        if ask.epoch != JOINING_EPOCH:
+            return self._decide(group, request, now, out)
+        if request.epoch != JOINING_EPOCH:
             why = "not found" if classic is None else "is not a consumer group"
-            what = "Consumer group" if classic is None and ask.epoch > 0 else "Group"  # Kafka's words
-            return HeartbeatAnswer(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {ask.group_id} {why}.")
+            what = "Consumer group" if classic is None and request.epoch > 0 else "Group"  # Kafka's words
+            return HeartbeatAnswer(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {request.group_id} {why}.")
         if classic is None:
-            return self._decide(ConsumerGroup(ask.group_id), ask, now, out)
-        made = Draft(ConsumerGroup(ask.group_id))
+            return self._decide(ConsumerGroup(request.group_id), request, now, out)
+        made = Draft(ConsumerGroup(request.group_id))
         if classic.members:
             upgraded = migration.upgraded(classic, self._config, self.image)
             if isinstance(upgraded, Refusal):
                 return HeartbeatAnswer(upgraded.code, upgraded.message)
             made = upgraded
-        answer = self._decide(made, ask, now, out)
+        answer = self._decide(made, request, now, out)
         if answer.error is ErrorCode.NONE:
-            out.records[:0] = [group_tombstone(ask.group_id), *made.records]
+            out.records[:0] = [group_tombstone(request.group_id), *made.records]
             migration.dismiss(classic, out)
             for kind in (TimerKind.JOIN, TimerKind.SYNC):
-                self._timers.cancel((kind, ask.group_id, ""))
-            for member_id in made.subscriptions:  # who waited for an answer had no session
+                self._timers.cancel((kind, request.group_id, ""))
+            for member_id in made.subscriptions:  # members that waited for a response had no session timer
                 self._touch(made, member_id, now)
         return answer
 
-    def _decide(self, group: ConsumerGroup, ask: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
-        refusal = check_member(group, ask)
-        if refusal is None and ask.epoch == JOINING_EPOCH:
-            refusal = self._why_full(group, ask.member_id, ask.instance_id)
+    def _decide(self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
+        refusal = check_member(group, request)
+        if refusal is None and request.epoch == JOINING_EPOCH:
+            refusal = self._why_full(group, request.member_id, request.instance_id)
         if refusal is not None:
             return HeartbeatAnswer(refusal.code, refusal.message)
-        if ask.epoch >= JOINING_EPOCH:
-            return self._live(group, ask, now, out)
-        if ask.epoch == STATIC_LEAVING_EPOCH:
+        if request.epoch >= JOINING_EPOCH:
+            return self._live(group, request, now, out)
+        if request.epoch == STATIC_LEAVING_EPOCH:
             draft = Draft(group)
-            draft.put(Kind.STANDING, group.standing(ask.member_id).away(), ask.member_id)
+            draft.put(Kind.ASSIGNMENT, group.standing(request.member_id).away(), request.member_id)
             out.records += draft.records
         else:
-            self._remove(group, [ask.member_id], now, out)
-        return HeartbeatAnswer(member_id=ask.member_id, epoch=ask.epoch)
+            self._remove(group, [request.member_id], now, out)
+        return HeartbeatAnswer(member_id=request.member_id, epoch=request.epoch)
 
     def _why_full(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> Refusal | None:
-        """Why somebody new cannot join. An instance that is back takes its own place."""
+        """The error if the group has no room for this member. A returning static member keeps its place."""
         size = self._config.consumer_max_size
         if len(group.subscriptions) < size or member_id in group.subscriptions or instance_id in group.instances:
             return None
         message = f"The consumer group has reached its maximum capacity of {size} members."
         return Refusal(ErrorCode.GROUP_MAX_SIZE_REACHED, message)
 
-    def _live(self, group: ConsumerGroup, ask: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
-        member_id = ask.member_id
+    def _live(self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
+        member_id = request.member_id
         before = group.standing(member_id)
-        after = heartbeat(group, ask, self._rules(group.group_id, now)._replace(may_describe=ask.may_describe))
+        after = heartbeat(group, request, self._rules(group.group_id, now)._replace(may_describe=request.may_describe))
         if isinstance(after, Refusal):
             return HeartbeatAnswer(after.code, after.message)
         if after is not None:
             out.records += after.records
-        standing = (after or group).standing(member_id)
-        if standing.state is not before.state or standing.epoch != before.epoch:
+        current = (after or group).standing(member_id)
+        if current.state is not before.state or current.epoch != before.epoch:
             self._watch_revocation(after or group, member_id, now)
         self._touch(after or group, member_id, now)
         assignment = None
-        if ask.epoch == JOINING_EPOCH or ask.is_full or standing.assigned != before.assigned:
-            assignment = only_partitions(standing.assigned)
-            out.after_commit = True  # what it may read must not be given to another after a restart
+        if request.epoch == JOINING_EPOCH or request.is_full or current.assigned != before.assigned:
+            assignment = only_partitions(current.assigned)
+            out.after_commit = True  # else a restart could assign the same partitions to another member
         interval_ms = self._setting(group.group_id, HEARTBEAT_INTERVAL, self._config.consumer_heartbeat_interval_ms)
-        return HeartbeatAnswer(
-            member_id=member_id, epoch=standing.epoch, interval_ms=interval_ms, assignment=assignment
-        )
+        return HeartbeatAnswer(member_id=member_id, epoch=current.epoch, interval_ms=interval_ms, assignment=assignment)
 
     def _remove(self, group: ConsumerGroup, member_ids: Iterable[str], now: Moment, out: Decision) -> None:
-        """Members are gone. Who comes next has the target made that gives their partitions to others."""
+        """Remove members. The next heartbeat computes the target assignment that redistributes their partitions."""
         draft = Draft(group)
         for member_id in member_ids:
             draft.remove_member(member_id)
@@ -185,46 +179,46 @@ class ConsumerGroups:
 
     # Members of the classic protocol
 
-    def join(self, ask: Join, now: Moment, out: Decision) -> JoinAnswer:
-        """A classic member enters a group that others are in, or takes the next step to its target."""
-        group = self.by_id[ask.group_id]
-        member_id = ask.member_id or self._new_uuid()
+    def join(self, request: Join, now: Moment, out: Decision) -> JoinAnswer:
+        """Handle a classic member's JoinGroup: it joins a non-empty group or takes a reconciliation step."""
+        group = self.by_id[request.group_id]
+        member_id = request.member_id or self._new_uuid()
         error = ErrorCode.NONE
         if not group.subscriptions:
             error = ErrorCode.UNKNOWN_MEMBER_ID  # a new member would have found a classic group
-        elif self._why_full(group, ask.member_id, ask.instance_id) is not None:
+        elif self._why_full(group, request.member_id, request.instance_id) is not None:
             error = ErrorCode.GROUP_MAX_SIZE_REACHED
-        elif not classic_members.supports(group, ask):
+        elif not classic_members.supports(group, request):
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        elif ask.member_id == NO_MEMBER and ask.instance_id is None and ask.needs_member_id:
+        elif request.member_id == NO_MEMBER and request.instance_id is None and request.needs_member_id:
             return JoinAnswer(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id)
         if error is not ErrorCode.NONE:
-            return JoinAnswer(error=error, member_id=ask.member_id)
-        after = classic_members.join(group, ask, member_id, self._rules(ask.group_id, now))
+            return JoinAnswer(error=error, member_id=request.member_id)
+        after = classic_members.join(group, request, member_id, self._rules(request.group_id, now))
         if isinstance(after, ErrorCode):
-            return JoinAnswer(error=after, member_id=ask.member_id)
+            return JoinAnswer(error=after, member_id=request.member_id)
         out.records += after.records
-        self._timers.cancel((TimerKind.JOIN, ask.group_id, member_id))
-        self._timers.set((TimerKind.SYNC, ask.group_id, member_id), now.monotonic_ms + ask.rebalance_timeout_ms)
+        self._timers.cancel((TimerKind.JOIN, request.group_id, member_id))
+        self._timers.set((TimerKind.SYNC, request.group_id, member_id), now.monotonic_ms + request.rebalance_timeout_ms)
         self._touch(after, member_id, now)
         if migration.may_downgrade(after, self._config):
-            self._downgrade(after, now, out)  # the last member of the new protocol came back as a classic one
+            self._downgrade(after, now, out)  # the last KIP-848 member rejoined as a classic one
         return classic_members.joined(after, member_id)
 
-    def sync(self, ask: Sync, waiter: Waiter, now: Moment, out: Decision) -> None:
-        """A classic member asks what it may read. The answer is a `SyncAnswer`."""
-        group = self.by_id[ask.group_id]
-        answer = classic_members.sync(group, ask, self.image)
+    def sync(self, request: Sync, waiter: Waiter, now: Moment, out: Decision) -> None:
+        """Handle a classic member's SyncGroup. Replies with a `SyncResult`."""
+        group = self.by_id[request.group_id]
+        answer = classic_members.sync(group, request, self.image)
         if not isinstance(answer, ErrorCode):
-            self._timers.cancel((TimerKind.SYNC, ask.group_id, ask.member_id))
-            self._touch(group, ask.member_id, now)
+            self._timers.cancel((TimerKind.SYNC, request.group_id, request.member_id))
+            self._touch(group, request.member_id, now)
             out.after_commit = True
         out.reply(waiter, answer)
 
     def classic_heartbeat(
         self, group_id: str, member_id: str, instance_id: str | None, generation: int, now: Moment
     ) -> ErrorCode:
-        """A classic member is alive, and may have to come for the next step to its target."""
+        """Handle a classic member's Heartbeat, and tell it to rejoin if it has to reconcile."""
         group = self.by_id[group_id]
         error = classic_members.check_member(group, member_id, instance_id, generation)
         if error is not ErrorCode.NONE:
@@ -238,7 +232,7 @@ class ConsumerGroups:
         return ErrorCode.REBALANCE_IN_PROGRESS
 
     def leave(self, group_id: str, leavers: Sequence[Leaver], now: Moment, out: Decision) -> list[Left]:
-        """Members of either protocol go, at their own wish or an administrator's."""
+        """Remove members of either protocol, at their own request or an admin client's."""
         group = self.by_id[group_id]
         found = classic_members.leaving(group, leavers)
         gone = dict.fromkeys(member_id for member_id, error in found if error is ErrorCode.NONE)
@@ -248,33 +242,31 @@ class ConsumerGroups:
 
     # Offsets
 
-    def check_commit(self, ask: Commit, now: Moment) -> ErrorCode:
+    def check_commit(self, request: Commit, now: Moment) -> ErrorCode:
         """Whether offsets may be committed."""
-        group = self.by_id[ask.group_id]
-        error = why_not_committed(group, ask)
-        if error is ErrorCode.NONE and ask.member_id in group.subscriptions:
-            self._touch(group, ask.member_id, now)
+        group = self.by_id[request.group_id]
+        error = why_not_committed(group, request)
+        if error is ErrorCode.NONE and request.member_id in group.subscriptions:
+            self._touch(group, request.member_id, now)
         return error
 
     def check_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
-        """Whether who says so is a member and may read offsets; who does not say is let through."""
+        """Validate an offset fetch. Requests that name no member are allowed."""
         return why_not_read(self.by_id[group_id], member_id, epoch)
 
-    # Showing
+    # Describing
 
     def describe(self, group_id: str) -> DescribedConsumerGroup | None:
-        """A group as an administrator sees it."""
         group = self.by_id.get(group_id)
         return None if group is None else described(group, preferred_assignor(group, self._assignors).name)
 
     def listed(self) -> list[ListedGroup]:
-        """All groups in a list."""
         return [ListedGroup(group_id, CONSUMER, group.state, CONSUMER_TYPE) for group_id, group in self.by_id.items()]
 
     # Time
 
     def expire(self, kind: TimerKind, group_id: str, member_id: str, now: Moment, out: Decision) -> None:
-        """No heartbeat came in time, or a member did not do in time what others wait for."""
+        """Remove a member that missed its session, revocation, join or sync deadline."""
         group = self.by_id.get(group_id)
         if group is None or member_id not in group.subscriptions:
             return
@@ -317,13 +309,13 @@ class ConsumerGroups:
             group.apply(change)
 
     def loaded(self, now: Moment) -> None:
-        """Everything stored was replayed: each member has a whole session, and its whole time to give up partitions."""
+        """Loading is complete: restart each member's session and revocation timers."""
         for group in self.by_id.values():
             for member_id in group.subscriptions:
                 self._touch(group, member_id, now)
                 self._watch_revocation(group, member_id, now)
 
-    # Parts
+    # Helpers
 
     def _rules(self, group_id: str, now: Moment) -> Rules:
         interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)

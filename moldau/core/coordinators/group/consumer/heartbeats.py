@@ -1,9 +1,8 @@
-"""Decides the heartbeats of a consumer group's members.
+"""The heartbeat logic of KIP-848 groups.
 
-    who is it? -> what has it changed? -> does that need a new group epoch, a new target? -> one step to its target
+    validate the member -> update its subscription -> new group epoch? -> new target assignment? -> reconcile
 
-Everything is decided on a draft of the group; only the records in it change the group itself. What never lives here:
-sessions and other timers (`groups`), which groups there are.
+Everything is decided on a draft of the group; only the draft's records change the group itself. Timers live elsewhere.
 """
 
 from __future__ import annotations
@@ -32,105 +31,109 @@ from moldau.core.coordinators.group.regex import InvalidPattern, matching_topics
 from moldau.core.metadata.image import ClusterImage
 
 NOBODY = Subscription()
-# Different regular expressions in one group. All are matched again when topics change, in one heartbeat.
+# Distinct regular expressions per group. One heartbeat matches all of them again when topics change.
 PATTERNS_MAX = 50
 
 
 class Rules(NamedTuple):
-    """What heartbeats are decided by, beside the group: the committed metadata, the settings, the time."""
+    """A heartbeat's inputs besides the group: the committed metadata, the settings and the time."""
 
     image: ClusterImage
     assignors: Sequence[Assignor]
     assignment_interval_ms: int
     wall_ms: int
-    # Which topics the client may know of: a regular expression matches no others. None: all of them.
+    # Limits regular expressions to the topics that the client may describe. None: all topics.
     may_describe: Callable[[str], bool] | None = None
 
 
-def check_member(group: ConsumerGroup, ask: ConsumerHeartbeat) -> Refusal | None:
-    """Why this is not a member at the epoch it says; None for who is, and for who may join."""
-    member_id = ask.member_id
-    if ask.instance_id is not None:
-        known_as = group.instances.get(ask.instance_id)
-        if ask.epoch == JOINING_EPOCH:
-            return None if known_as is None else _why_unreleased(group, ask, known_as)
+def check_member(group: ConsumerGroup, request: ConsumerHeartbeat) -> Refusal | None:
+    """Validate the member id, instance id and epoch; None for a valid member or one that may join."""
+    member_id = request.member_id
+    if request.instance_id is not None:
+        known_as = group.instances.get(request.instance_id)
+        if request.epoch == JOINING_EPOCH:
+            return None if known_as is None else _why_unreleased(group, request, known_as)
         if known_as is None:
-            return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, f"Instance id {ask.instance_id} is unknown.")
+            return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, f"Instance id {request.instance_id} is unknown.")
         if known_as != member_id:
             return Refusal(
                 ErrorCode.FENCED_INSTANCE_ID,
-                f"Static member {member_id} with instance id {ask.instance_id} was fenced by member {known_as}.",
+                f"Static member {member_id} with instance id {request.instance_id} was fenced by member {known_as}.",
             )
-    if ask.epoch == JOINING_EPOCH:
+    if request.epoch == JOINING_EPOCH:
         return None
     if member_id not in group.subscriptions:
         message = f"Member {member_id} is not a member of group {group.group_id}."
         return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, message)
-    return None if ask.epoch < 0 else _why_fenced(group.standing(member_id), ask)
+    return None if request.epoch < 0 else _why_fenced(group.standing(member_id), request)
 
 
-def _why_unreleased(group: ConsumerGroup, ask: ConsumerHeartbeat, known_as: str) -> Refusal | None:
-    is_classic = group.subscriptions[known_as].classic is not None  # it changes over to this protocol
+def _why_unreleased(group: ConsumerGroup, request: ConsumerHeartbeat, known_as: str) -> Refusal | None:
+    is_classic = group.subscriptions[known_as].classic is not None  # a classic member may switch protocols
     if is_classic or group.standing(known_as).epoch == STATIC_LEAVING_EPOCH:
         return None
     return Refusal(
         ErrorCode.UNRELEASED_INSTANCE_ID,
-        f"Static member {ask.member_id} with instance id {ask.instance_id} cannot join the group because the "
+        f"Static member {request.member_id} with instance id {request.instance_id} cannot join the group because the "
         f"instance id is owned by {known_as} member.",
     )
 
 
-def _why_fenced(standing: Standing, ask: ConsumerHeartbeat) -> Refusal | None:
-    if standing.state is MemberState.UNKNOWN and ask.owned != NO_PARTITIONS:
+def _why_fenced(current: Standing, request: ConsumerHeartbeat) -> Refusal | None:
+    if current.state is MemberState.UNKNOWN and request.owned != NO_PARTITIONS:
         message = (
             "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin."
         )
         return Refusal(ErrorCode.FENCED_MEMBER_EPOCH, message)
-    if ask.epoch == standing.epoch:
+    if request.epoch == current.epoch:
         return None
-    # The answer that told it the new epoch may be lost: then it has nothing that it may not have.
-    is_late = ask.epoch == standing.previous_epoch and ask.owned is not None and holds(standing.assigned, ask.owned)
-    if ask.epoch < standing.epoch and is_late:
+    # The response with the new epoch may have been lost. That is safe if it owns only assigned partitions.
+    is_late = (
+        request.epoch == current.previous_epoch and request.owned is not None and holds(current.assigned, request.owned)
+    )
+    if request.epoch < current.epoch and is_late:
         return None
-    size = "greater" if ask.epoch > standing.epoch else "smaller"
+    size = "greater" if request.epoch > current.epoch else "smaller"
     return Refusal(
         ErrorCode.FENCED_MEMBER_EPOCH,
-        f"The consumer group member has a {size} member epoch ({ask.epoch}) than the one known by the group "
-        f"coordinator ({standing.epoch}). The member must abandon all its partitions and rejoin.",
+        f"The consumer group member has a {size} member epoch ({request.epoch}) than the one known by the group "
+        f"coordinator ({current.epoch}). The member must abandon all its partitions and rejoin.",
     )
 
 
-def subscription_after(before: Subscription, ask: ConsumerHeartbeat) -> Subscription:
+def subscription_after(before: Subscription, request: ConsumerHeartbeat) -> Subscription:
     """What the member subscribes to after this heartbeat, which only names what has changed."""
     after = Subscription(
-        instance_id=before.instance_id if ask.instance_id is None else ask.instance_id,
-        rack_id=before.rack_id if ask.rack_id is None else ask.rack_id,
-        client_id=ask.client_id,
-        client_host=ask.client_host,
-        rebalance_timeout_ms=before.rebalance_timeout_ms if ask.rebalance_timeout_ms < 0 else ask.rebalance_timeout_ms,
-        topics=before.topics if ask.topics is None else ask.topics,
-        regex=before.regex if ask.regex is None else ask.regex,
-        assignor=before.assignor if ask.assignor is None else ask.assignor,
+        instance_id=before.instance_id if request.instance_id is None else request.instance_id,
+        rack_id=before.rack_id if request.rack_id is None else request.rack_id,
+        client_id=request.client_id,
+        client_host=request.client_host,
+        rebalance_timeout_ms=before.rebalance_timeout_ms
+        if request.rebalance_timeout_ms < 0
+        else request.rebalance_timeout_ms,
+        topics=before.topics if request.topics is None else request.topics,
+        regex=before.regex if request.regex is None else request.regex,
+        assignor=before.assignor if request.assignor is None else request.assignor,
     )
     return before if after == before else after
 
 
-def heartbeat(group: ConsumerGroup, ask: ConsumerHeartbeat, rules: Rules) -> Draft | Refusal | None:
-    """The group after the heartbeat of a member that was checked; None where it changes nothing."""
-    before = group.subscriptions.get(ask.member_id)
-    after = subscription_after(before or NOBODY, ask)
+def heartbeat(group: ConsumerGroup, request: ConsumerHeartbeat, rules: Rules) -> Draft | Refusal | None:
+    """The group after a validated member's heartbeat; None if nothing changes."""
+    before = group.subscriptions.get(request.member_id)
+    after = subscription_after(before or NOBODY, request)
     if (
         after is before
         and group.seen_topics is rules.image.topics_by_name
         and group.epoch == group.target_epoch.epoch
-        and is_there(group.standing(ask.member_id), group.epoch)
+        and is_there(group.standing(request.member_id), group.epoch)
     ):
         return None
     draft = Draft(group)
     if before is None:
-        before = take_place(draft, ask.member_id, ask.instance_id)
-        after = subscription_after(before, ask)
-    refusal = advance(draft, ask.member_id, (before, after), ask.owned, rules)
+        before = take_place(draft, request.member_id, request.instance_id)
+        after = subscription_after(before, request)
+    refusal = advance(draft, request.member_id, (before, after), request.owned, rules)
     if refusal is not None:
         return refusal
     group.seen_topics = rules.image.topics_by_name
@@ -138,16 +141,16 @@ def heartbeat(group: ConsumerGroup, ask: ConsumerHeartbeat, rules: Rules) -> Dra
 
 
 def take_place(draft: Draft, member_id: str, instance_id: str | None) -> Subscription:
-    """An instance is back under a new member id: it has what it had. Returns its subscription."""
+    """Move a returning static member's state to its new member id, and return its subscription."""
     old_id = draft.instances.get(instance_id) if instance_id is not None else None
     if old_id is None or old_id == member_id:
         return draft.subscriptions.get(member_id, NOBODY)
-    subscription, standing = draft.subscriptions[old_id], draft.standing(old_id)
+    subscription, current = draft.subscriptions[old_id], draft.standing(old_id)
     target = draft.target.get(old_id, NO_PARTITIONS)
     draft.remove_member(old_id)
     draft.put(Kind.MEMBER, subscription, member_id)
     draft.put(Kind.TARGET_OF_MEMBER, target, member_id)
-    draft.put(Kind.STANDING, replace(standing, epoch=JOINING_EPOCH, previous_epoch=JOINING_EPOCH), member_id)
+    draft.put(Kind.ASSIGNMENT, replace(current, epoch=JOINING_EPOCH, previous_epoch=JOINING_EPOCH), member_id)
     return subscription
 
 
@@ -158,7 +161,7 @@ def advance(
     owned: Partitions | None,
     rules: Rules,
 ) -> Refusal | None:
-    """What follows from a member's `subscriptions`, the former and the new one, and one step to its target."""
+    """Apply a member's (old, new) `subscriptions`, update epoch and target, and take one reconciliation step."""
     before, after = subscriptions
     if draft.subscriptions.get(member_id) != after:
         draft.put(Kind.MEMBER, after, member_id)
@@ -169,26 +172,26 @@ def advance(
     _renew_epoch(draft, rules.image, changed=changed)
     if may_assign(draft, rules):
         assign(draft, rules.image, preferred_assignor(draft, rules.assignors), rules.wall_ms)
-    standing = draft.standing(member_id)
+    current = draft.standing(member_id)
     readable = topic_ids(draft.topics_of(after), rules.image)
     goal = Goal(draft.target_epoch.epoch, draft.target.get(member_id, NO_PARTITIONS), readable)
-    moved = step(standing, goal, owned, partial(draft.is_free_for, member_id), changed=changed)
-    if moved != standing:
-        draft.put(Kind.STANDING, moved, member_id)
+    moved = step(current, goal, owned, partial(draft.is_free_for, member_id), changed=changed)
+    if moved != current:
+        draft.put(Kind.ASSIGNMENT, moved, member_id)
     return None
 
 
 def may_assign(group: ConsumerGroup, rules: Rules) -> bool:
-    """Whether the target is of an epoch that is over, and old: many who come at once cost one assignment, not many."""
+    """Whether the target is outdated and the assignment interval, which batches joins, has passed."""
     age_ms = rules.wall_ms - group.target_epoch.made_ms
     return group.epoch > group.target_epoch.epoch and not 0 <= age_ms < rules.assignment_interval_ms
 
 
 def _resolve(draft: Draft, regex_before: str, rules: Rules) -> Refusal | None:
-    """Find the topics of regular expressions that are new, or older than the topics there are; drop unused ones."""
+    """Resolve regular expressions that are new or older than the topic list, and drop unused ones."""
     used = {each.regex for each in draft.subscriptions.values() if each.regex}
     if len(used) > PATTERNS_MAX and used - draft.regexes.keys():
-        text = f"Group {draft.group_id} has {PATTERNS_MAX} regular expressions already."
+        text = f"Group {draft.group_id} already has the maximum of {PATTERNS_MAX} regular expressions."
         return Refusal(ErrorCode.INVALID_REGULAR_EXPRESSION, text)
     if regex_before in draft.regexes and regex_before not in used:
         draft.put(Kind.REGEX, None, regex_before)
@@ -211,7 +214,7 @@ def _resolve(draft: Draft, regex_before: str, rules: Rules) -> Refusal | None:
 
 
 def _renew_epoch(draft: Draft, image: ClusterImage, *, changed: bool) -> None:
-    """Other subscriptions or other topics: the target is of an epoch that is over."""
+    """Bump the group epoch if subscriptions or topics have changed."""
     if not changed and draft.seen_topics is image.topics_by_name:
         return
     new_hash = topics_hash(draft.topics(), image)

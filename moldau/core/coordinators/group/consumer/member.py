@@ -1,4 +1,4 @@
-"""One member of a consumer group: what it asked for, and how far it has come. Both are values; each has its record."""
+"""A member of a KIP-848 group: its subscription and its current assignment, two values with a record each."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from moldau.core.coordinators.group.assignors import Partitions
 
 JOINING_EPOCH = 0
 LEAVING_EPOCH = -1
-STATIC_LEAVING_EPOCH = -2  # a static member goes, and keeps its partitions until its session ends
+STATIC_LEAVING_EPOCH = -2  # a static member leaves, and keeps its partitions until its session ends
 NO_EPOCH = -1
 
 # Topic id -> partition -> the epoch at which it was assigned (KIP-1251).
@@ -19,16 +19,16 @@ PartitionEpochs: TypeAlias = Mapping[bytes, Mapping[int, int]]
 
 
 class MemberState(IntEnum):
-    """How a member stands to its target; Kafka's numbers."""
+    """A member's reconciliation state, with Kafka's numbers."""
 
     STABLE = 0
-    UNREVOKED_PARTITIONS = 1  # it has to give partitions up, and has not said that it did
-    UNRELEASED_PARTITIONS = 2  # it waits for partitions that others still have
+    UNREVOKED_PARTITIONS = 1  # it has not yet confirmed a revocation
+    UNRELEASED_PARTITIONS = 2  # it waits for partitions that other members still own
     UNKNOWN = 127
 
 
 class ClassicMember(NamedTuple):
-    """What a member of the classic protocol said besides; protocols are (name, metadata)."""
+    """Additional metadata of a classic-protocol member; protocols are (name, metadata)."""
 
     session_timeout_ms: int
     protocols: tuple[tuple[str, bytes], ...]
@@ -36,7 +36,7 @@ class ClassicMember(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """What a member said of itself. An empty `regex` is none."""
+    """A member's metadata from its heartbeats. An empty `regex` means none."""
 
     instance_id: str | None = None
     rack_id: str | None = None
@@ -51,7 +51,7 @@ class Subscription:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """Where a member is: its epoch, and its partitions. Invariant: `assigned` and `revoking` have nothing in common."""
+    """A member's epoch and partitions. Invariant: `assigned` and `revoking` are disjoint."""
 
     epoch: int = JOINING_EPOCH
     previous_epoch: int = NO_EPOCH
@@ -60,7 +60,7 @@ class Standing:
     revoking: PartitionEpochs = field(default_factory=dict)
 
     def away(self) -> Standing:
-        """A static member goes for a while: what it was giving up is free, the rest waits for it."""
+        """After a static member left temporarily: pending revocations are released, the rest stays reserved."""
         return replace(self, epoch=STATIC_LEAVING_EPOCH, state=MemberState.STABLE, revoking={})
 
 
@@ -69,19 +69,19 @@ def only_partitions(epochs: PartitionEpochs) -> Partitions:
     return {topic_id: frozenset(partitions) for topic_id, partitions in epochs.items()}
 
 
-def held_by(standing: Standing) -> Partitions:
-    """What a member may be reading: what it has, and what it has still to give up."""
-    held = dict(only_partitions(standing.assigned))
-    for topic_id, epochs in standing.revoking.items():
+def held_by(current: Standing) -> Partitions:
+    """The partitions that a member may be consuming: assigned, or not yet revoked."""
+    held = dict(only_partitions(current.assigned))
+    for topic_id, epochs in current.revoking.items():
         held[topic_id] = held.get(topic_id, frozenset()) | epochs.keys()
     return held
 
 
 def holds(epochs: PartitionEpochs, partitions: Partitions) -> bool:
-    """Whether all of `partitions` are among those."""
+    """Whether `epochs` contains all of `partitions`."""
     return all(partitions[topic_id] <= epochs.get(topic_id, {}).keys() for topic_id in partitions)
 
 
 def overlaps(epochs: PartitionEpochs, partitions: Partitions) -> bool:
-    """Whether any of `partitions` is among those."""
+    """Whether `epochs` contains any of `partitions`."""
     return any(not partitions[topic_id].isdisjoint(epochs.get(topic_id, ())) for topic_id in partitions)

@@ -1,7 +1,7 @@
-"""Groups that change their kind at work: classic ones to KIP-848 when such a member comes, and back without the last.
+"""Online migration: a classic group is upgraded when a KIP-848 member joins, and downgraded when the last leaves.
 
-Both ways every member keeps its id and its partitions; classic members are told to join again, which is how they learn
-what is theirs now. What never lives here: one member's change of protocol (`heartbeats`, `classic_members`).
+In both directions every member keeps its id and partitions. Classic members are told to rejoin, which is how they learn
+their new assignment.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadat
 UPGRADING = frozenset({"upgrade", "bidirectional"})
 DOWNGRADING = frozenset({"downgrade", "bidirectional"})
 
-# What these assignors give their members beside partitions is what the members have had before: nothing is lost.
+# The user data of these assignors holds only the previous partitions, so dropping it loses nothing.
 _WITHOUT_STATE_OF_THEIR_OWN = frozenset({"sticky", "cooperative-sticky"})
 
 
 def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) -> Draft | Refusal:
-    """A classic group with members as a consumer group, in the generation that it has."""
+    """Convert a non-empty classic group; its generation becomes the group epoch."""
     problem = _why_not_upgraded(classic, config)
     if problem is not None:
         return _refused(classic, problem)
@@ -67,7 +67,7 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) ->
             "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default "
             "assignor before re-attempting the upgrade",
         )
-    # Whoever is between two generations may have nothing yet: another hash has everything assigned anew.
+    # During a rebalance members may have no assignment yet: a hash of 0 forces a new target assignment.
     is_stable = classic.state is GroupState.STABLE
     group.put(Kind.GROUP, GroupEpoch(generation, topics_hash(group.topics(), image) if is_stable else 0))
     for member_id, partitions in targets.items():
@@ -75,15 +75,15 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) ->
     group.put(Kind.TARGET, TargetEpoch(generation))
     for member_id, partitions in targets.items():
         assigned = _free_for_member(group, member_id, partitions, generation)
-        group.put(Kind.STANDING, Standing(epoch=generation, previous_epoch=generation, assigned=assigned), member_id)
+        group.put(Kind.ASSIGNMENT, Standing(epoch=generation, previous_epoch=generation, assigned=assigned), member_id)
     for member_id, partitions in owned.items():
-        # A cooperative member reads what it had when it joined until it hears of its generation.
-        standing = group.standing(member_id)
-        others = {t: each.difference(standing.assigned.get(t, ())) for t, each in partitions.items()}
+        # A cooperative member keeps consuming the partitions that it joined with until it learns its generation.
+        current = group.standing(member_id)
+        others = {t: each.difference(current.assigned.get(t, ())) for t, each in partitions.items()}
         revoking = _free_for_member(group, member_id, others, generation)
         if revoking:
             state = MemberState.UNREVOKED_PARTITIONS
-            group.put(Kind.STANDING, replace(standing, state=state, revoking=revoking), member_id)
+            group.put(Kind.ASSIGNMENT, replace(current, state=state, revoking=revoking), member_id)
     return group
 
 
@@ -108,7 +108,7 @@ def _refused(classic: ClassicGroup, why: str) -> Refusal:
 
 
 def dismiss(classic: ClassicGroup, out: Decision) -> None:
-    """Whoever waits in a group that becomes another has to join again."""
+    """Tell the waiting members of an upgraded group to rejoin."""
     again = ErrorCode.REBALANCE_IN_PROGRESS
     for member in classic.members:
         classic.members.answer_join(member, JoinAnswer(error=again, member_id=member.member_id), out)
@@ -116,7 +116,7 @@ def dismiss(classic: ClassicGroup, out: Decision) -> None:
 
 
 class _CustomAssignorData(Exception):
-    """A leader gave its members more than partitions, which would be lost."""
+    """An assignment has user data, which an upgrade would lose."""
 
 
 def _subscription(member: Member, wanted: ConsumerProtocolSubscription) -> Subscription:
@@ -141,7 +141,7 @@ def _assigned(member: Member, protocol: str | None, image: ClusterImage) -> Part
 
 
 def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
-    """Whether nobody speaks the new protocol any more, and the group may be a classic one again."""
+    """Whether only classic members are left and the settings allow a downgrade."""
     members = group.subscriptions.values()
     return (
         config.consumer_migration_policy.lower() in DOWNGRADING
@@ -151,7 +151,7 @@ def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
 
 
 def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[StoredRecord]:
-    """The records that end a consumer group and begin a classic one, which has no leader: it has to rebalance."""
+    """The records that replace a KIP-848 group by a classic one. It has no leader, so it has to rebalance."""
     offers = Counter(name for each in group.subscriptions.values() for name in _offered(each))
     common = [name for name, count in offers.items() if count == len(group.subscriptions)]
     protocol = common[0] if common else None
@@ -160,7 +160,7 @@ def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[
         classic = subscription.classic
         assert classic is not None
         metadata = _offered(subscription).get(protocol or "", classic.protocols[0][1])
-        # What it has, not what it shall have: until it joins it reads that, and the group may change its kind again.
+        # The owned partitions, not the target: it consumes them until it rejoins, and an upgrade may come first.
         held = held_by(group.standing(member_id))
         members.append(
             MemberMetadata(
@@ -174,7 +174,7 @@ def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[
                 assignment=embedded.write_assignment(held, image, embedded.version_of(metadata)),
             )
         )
-    # The newest epoch that any of them has: they hear that they have to join, not that their generation is over.
+    # The highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.
     generation = max(group.standing(member_id).epoch for member_id in group.subscriptions)
     value = GroupMetadataValue(CONSUMER, max(generation, 1), protocol, None, wall_ms, members)
     return [*tombstones(group), records.group_metadata(group.group_id, value)]
@@ -185,7 +185,7 @@ def _offered(subscription: Subscription) -> dict[str, bytes]:
 
 
 def tombstones(group: ConsumerGroup) -> list[StoredRecord]:
-    """What makes a group go, with its members; its own record comes last."""
+    """The tombstones of a group and its members; the group's own comes last."""
     draft = Draft(group)
     for member_id in group.subscriptions:
         draft.remove_member(member_id)

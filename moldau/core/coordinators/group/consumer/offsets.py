@@ -1,4 +1,4 @@
-"""Who may commit and read the offsets of a consumer group. What never lives here: the offsets."""
+"""Validates offset commits and offset fetches of KIP-848 groups."""
 
 from __future__ import annotations
 
@@ -7,46 +7,46 @@ from moldau.core.coordinators.group.asks import NO_MEMBER, Commit
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup
 
 
-def why_not_committed(group: ConsumerGroup, ask: Commit) -> ErrorCode:
-    """NONE for a member at its epoch, for what it has held since an older one, and for anyone while nobody is here.
+def why_not_committed(group: ConsumerGroup, request: Commit) -> ErrorCode:
+    """NONE for a member's current epoch, an older epoch in which it owned the partitions, or an empty group.
 
-    With a transaction, also for anyone who names no member.
+    A transactional commit that names no member is allowed too.
     """
-    if ask.generation < 0 and not group.subscriptions:
+    if request.generation < 0 and not group.subscriptions:
         return ErrorCode.NONE
-    names_nobody = ask.generation < 0 and ask.member_id == NO_MEMBER and ask.instance_id is None
-    if ask.transactional and names_nobody:
+    names_nobody = request.generation < 0 and request.member_id == NO_MEMBER and request.instance_id is None
+    if request.transactional and names_nobody:
         return ErrorCode.NONE
-    subscription = group.subscriptions.get(ask.member_id)
+    subscription = group.subscriptions.get(request.member_id)
     if subscription is None:
         return ErrorCode.UNKNOWN_MEMBER_ID
     is_classic = subscription.classic is not None
-    if not (is_classic or ask.transactional or ask.knows_group_id_not_found):
-        return ErrorCode.UNSUPPORTED_VERSION  # only newer requests know of member epochs
-    epoch = group.standing(ask.member_id).epoch
-    if ask.generation == epoch:
+    if not (is_classic or request.transactional or request.knows_group_id_not_found):
+        return ErrorCode.UNSUPPORTED_VERSION  # older versions have no member epochs
+    epoch = group.standing(request.member_id).epoch
+    if request.generation == epoch:
         return ErrorCode.NONE
     if is_classic:
         return ErrorCode.ILLEGAL_GENERATION
-    if ask.generation < epoch and _held_since(group, ask):
+    if request.generation < epoch and _held_since(group, request):
         return ErrorCode.NONE
-    return ErrorCode.ILLEGAL_GENERATION if ask.transactional else ErrorCode.STALE_MEMBER_EPOCH
+    return ErrorCode.ILLEGAL_GENERATION if request.transactional else ErrorCode.STALE_MEMBER_EPOCH
 
 
-def _held_since(group: ConsumerGroup, ask: Commit) -> bool:
+def _held_since(group: ConsumerGroup, request: Commit) -> bool:
     """Whether the member already had all partitions in the epoch that it commits in (KIP-1251)."""
-    standing = group.standing(ask.member_id)
-    for offset in ask.offsets:
-        since = standing.assigned.get(offset.topic_id, {}).get(offset.partition)
+    current = group.standing(request.member_id)
+    for offset in request.offsets:
+        since = current.assigned.get(offset.topic_id, {}).get(offset.partition)
         if since is None:
-            since = standing.revoking.get(offset.topic_id, {}).get(offset.partition)
-        if since is None or since > ask.generation:
+            since = current.revoking.get(offset.topic_id, {}).get(offset.partition)
+        if since is None or since > request.generation:
             return False
     return True
 
 
 def why_not_read(group: ConsumerGroup, member_id: str | None, epoch: int) -> ErrorCode:
-    """NONE for a member at its epoch, and for who does not say to be one."""
+    """NONE for a member at its current epoch, and for a request that names no member."""
     if epoch < 0 and not member_id:
         return ErrorCode.NONE
     if member_id is None or member_id not in group.subscriptions:

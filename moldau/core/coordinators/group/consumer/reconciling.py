@@ -1,11 +1,10 @@
-"""The way of one member to its target, a step with each of its heartbeats.
+"""Reconciliation: each heartbeat moves a member one step towards its target assignment.
 
-    has too much  -> UNREVOKED_PARTITIONS   told what it keeps; goes on when it says that it has given up the rest
-    lacks some    -> takes what nobody has; UNRELEASED_PARTITIONS while others still have something of it
-    has it all    -> STABLE, at the target's epoch
+    owns too much  -> UNREVOKED_PARTITIONS   until it confirms that it has revoked the excess
+    lacks some     -> gets the free ones; UNRELEASED_PARTITIONS while other members still own the rest
+    has its target -> STABLE, at the target epoch
 
-A partition belongs to a member until it has said that it gave it up, or is gone: so none ever has two owners. What
-never lives here: targets, timers, records.
+A partition belongs to a member until it confirms the revocation or is removed, so no partition ever has two owners.
 """
 
 from __future__ import annotations
@@ -25,35 +24,35 @@ _NOTHING: frozenset[int] = frozenset()
 
 
 class Goal(NamedTuple):
-    """Where a member is to go. What its target has of topics it does not read any more is not given to it."""
+    """A member's target assignment. Partitions of topics outside `readable` (unsubscribed) are not assigned."""
 
     epoch: int
     partitions: Partitions
     readable: Container[bytes]
 
 
-def is_there(standing: Standing, epoch: int) -> bool:
-    """Whether a member has come to the target of `epoch`."""
-    return standing.state is _STABLE and standing.epoch == epoch
+def is_there(current: Standing, epoch: int) -> bool:
+    """Whether a member has reached the target of `epoch`."""
+    return current.state is _STABLE and current.epoch == epoch
 
 
 def step(
-    standing: Standing, goal: Goal, owned: Partitions | None, is_free: Callable[[bytes, int], bool], *, changed: bool
+    current: Standing, goal: Goal, owned: Partitions | None, is_free: Callable[[bytes, int], bool], *, changed: bool
 ) -> Standing:
-    """Where the member is after this heartbeat.
+    """The member's current assignment after this heartbeat.
 
-    `owned` is what it says it has (None: it did not say), `is_free` whether a partition belongs to nobody else, and
-    `changed` whether it has just changed what it reads.
+    `owned` is what it reports (None: not reported), `is_free` tells whether no other member owns a partition, and
+    `changed` whether its subscription has just changed.
     """
-    epoch = standing.epoch
-    if standing.state is _STABLE and epoch == goal.epoch:
-        return _without_unsubscribed(standing, goal, owned) if changed else standing
-    if standing.state is _UNREVOKED:
-        if _still_owns(standing.revoking, owned):
-            return _without_unsubscribed(standing, goal, owned) if changed else standing
-        # It may have had to give up only because it reads less: then there is no newer target to go to.
+    epoch = current.epoch
+    if current.state is _STABLE and epoch == goal.epoch:
+        return _without_unsubscribed(current, goal, owned) if changed else current
+    if current.state is _UNREVOKED:
+        if _still_owns(current.revoking, owned):
+            return _without_unsubscribed(current, goal, owned) if changed else current
+        # If it revoked only because it unsubscribed, there may be no newer target epoch.
         epoch = min(epoch + 1, goal.epoch)
-    return _next_towards_goal(standing, goal, owned, is_free, epoch)
+    return _next_towards_goal(current, goal, owned, is_free, epoch)
 
 
 def _still_owns(revoking: PartitionEpochs, owned: Partitions | None) -> bool:
@@ -61,16 +60,16 @@ def _still_owns(revoking: PartitionEpochs, owned: Partitions | None) -> bool:
 
 
 def _next_towards_goal(
-    standing: Standing, goal: Goal, owned: Partitions | None, is_free: Callable[[bytes, int], bool], epoch: int
+    current: Standing, goal: Goal, owned: Partitions | None, is_free: Callable[[bytes, int], bool], epoch: int
 ) -> Standing:
     kept: dict[bytes, dict[int, int]] = {}
     revoking: dict[bytes, dict[int, int]] = {}
-    for topic_id, epochs in standing.assigned.items():
+    for topic_id, epochs in current.assigned.items():
         wanted = goal.partitions.get(topic_id, _NOTHING) if topic_id in goal.readable else _NOTHING
         for partition, since in epochs.items():
             (kept if partition in wanted else revoking).setdefault(topic_id, {})[partition] = since
     if revoking and _still_owns(revoking, owned):
-        return _moved(standing, epoch, _UNREVOKED, kept, revoking)
+        return _moved(current, epoch, _UNREVOKED, kept, revoking)
     state = _STABLE
     for topic_id, partitions in goal.partitions.items():
         if topic_id not in goal.readable:
@@ -80,26 +79,26 @@ def _next_towards_goal(
                 kept.setdefault(topic_id, {})[partition] = goal.epoch
             else:
                 state = _UNRELEASED
-    return _moved(standing, goal.epoch, state, kept, {})
+    return _moved(current, goal.epoch, state, kept, {})
 
 
-def _without_unsubscribed(standing: Standing, goal: Goal, owned: Partitions | None) -> Standing:
-    """Take away what the member does not read any more, before there is a target that says so."""
-    unsubscribed = {topic_id: epochs for topic_id, epochs in standing.assigned.items() if topic_id not in goal.readable}
+def _without_unsubscribed(current: Standing, goal: Goal, owned: Partitions | None) -> Standing:
+    """Revoke the partitions of unsubscribed topics without waiting for a new target assignment."""
+    unsubscribed = {topic_id: epochs for topic_id, epochs in current.assigned.items() if topic_id not in goal.readable}
     if not unsubscribed:
-        return standing
-    kept = {topic_id: epochs for topic_id, epochs in standing.assigned.items() if topic_id not in unsubscribed}
-    revoking = dict(standing.revoking)
+        return current
+    kept = {topic_id: epochs for topic_id, epochs in current.assigned.items() if topic_id not in unsubscribed}
+    revoking = dict(current.revoking)
     for topic_id, epochs in unsubscribed.items():
         revoking[topic_id] = {**revoking.get(topic_id, {}), **epochs}
     if _still_owns(revoking, owned):
-        return replace(standing, state=_UNREVOKED, assigned=kept, revoking=revoking)
-    return replace(standing, assigned=kept)
+        return replace(current, state=_UNREVOKED, assigned=kept, revoking=revoking)
+    return replace(current, assigned=kept)
 
 
 def _moved(
-    standing: Standing, epoch: int, state: MemberState, assigned: PartitionEpochs, revoking: PartitionEpochs
+    current: Standing, epoch: int, state: MemberState, assigned: PartitionEpochs, revoking: PartitionEpochs
 ) -> Standing:
-    # The answer that brings a new epoch may be lost: its member then comes with the one before. That is let through
-    # until the next step, also one within the epoch.
-    return Standing(epoch=epoch, previous_epoch=standing.epoch, state=state, assigned=assigned, revoking=revoking)
+    # If the response with a new epoch is lost, the member sends the previous epoch. That is accepted until the next
+    # step, even one within the same epoch.
+    return Standing(epoch=epoch, previous_epoch=current.epoch, state=state, assigned=assigned, revoking=revoking)

@@ -1,7 +1,6 @@
-"""The records of consumer groups: bytes to values and back, as Kafka 4.3 writes them.
+"""Encodes and decodes the records of KIP-848 groups in `__consumer_offsets`, as Kafka 4.3 writes them.
 
-A change of a group is a kind, whom it is about (a member id, a regular expression, or nobody), and the new value: None
-takes it away. What never lives here: what changes mean for a group.
+A change has a record type, a name (a member id, a regular expression, or empty) and the new value. None deletes it.
 """
 
 from __future__ import annotations
@@ -30,33 +29,33 @@ _VERSION = _INT16.pack(0)
 
 
 class Kind(IntEnum):
-    """What a change is about; the numbers are the types of the records."""
+    """Kafka's record type numbers."""
 
     GROUP = 3
     TOPICS = 4
     MEMBER = 5
     TARGET = 6
     TARGET_OF_MEMBER = 7
-    STANDING = 8
+    ASSIGNMENT = 8
     REGEX = 16
 
 
 class GroupEpoch(NamedTuple):
-    """How often what the group reads has changed; `topics_hash` is of the topics it was made for."""
+    """The group epoch, and the hash of the subscribed topics at that epoch."""
 
     epoch: int
     topics_hash: int = 0
 
 
 class TargetEpoch(NamedTuple):
-    """The group epoch that the target was made for, and when: wall milliseconds."""
+    """The group epoch for which the target assignment was computed, and when (wall clock)."""
 
     epoch: int
     made_ms: int = 0
 
 
 class ResolvedRegex(NamedTuple):
-    """The topics that a regular expression stood for, at an offset of the metadata."""
+    """The topics that a regular expression matched, at metadata offset `version`."""
 
     topics: frozenset[str]
     version: int = 0
@@ -78,10 +77,10 @@ _KEYS: Mapping[Kind, type[Any]] = {
     Kind.MEMBER: stored.ConsumerGroupMemberMetadataKey,
     Kind.TARGET: stored.ConsumerGroupTargetAssignmentMetadataKey,
     Kind.TARGET_OF_MEMBER: stored.ConsumerGroupTargetAssignmentMemberKey,
-    Kind.STANDING: stored.ConsumerGroupCurrentMemberAssignmentKey,
+    Kind.ASSIGNMENT: stored.ConsumerGroupCurrentMemberAssignmentKey,
     Kind.REGEX: stored.ConsumerGroupRegularExpressionKey,
 }
-_OF_GROUPS = frozenset({Kind.GROUP, Kind.TOPICS, Kind.TARGET})  # their keys name nobody
+_OF_GROUPS = frozenset({Kind.GROUP, Kind.TOPICS, Kind.TARGET})  # their keys hold only the group id
 _TYPES = frozenset(_KEYS)
 
 
@@ -98,7 +97,7 @@ def encode(change: Change) -> StoredRecord:
 
 
 def parse(record: StoredRecord) -> Change | None:
-    """The change that a record tells; None for keys of other groups. Raises CorruptData."""
+    """Decode a record; None for the record types of other group types. Raises CorruptData."""
     number = _INT16.unpack_from(record.key)[0] if len(record.key) >= _INT16.size else 0
     if number not in _TYPES:
         return None
@@ -108,7 +107,7 @@ def parse(record: StoredRecord) -> Change | None:
     if record.value is None:
         return Change(key.group_id, kind, name, None)
     if record.value[:2] != _VERSION:
-        raise CorruptData(f"a record of type {number} of an unknown version: {record.value[:2].hex()}")
+        raise CorruptData(f"a record of type {number} has an unknown version: {record.value[:2].hex()}")
     cls, read = _READERS[kind]
     value, _ = codec.decoder(cls, 0)(record.value, 2, len(record.value))
     return Change(key.group_id, kind, name, read(value))
@@ -194,7 +193,7 @@ def _read_standing(value: stored.ConsumerGroupCurrentMemberAssignmentValue) -> S
 def _read_epochs(topics: list[stored.TopicPartitions], member_epoch: int) -> PartitionEpochs:
     epochs: dict[bytes, dict[int, int]] = {}
     for topic in topics:
-        # Kafka 4.2 and older do not say since when: since now, which refuses old commits rather than taking them.
+        # Kafka 4.2 and older store no assignment epochs. Assuming the member epoch rejects old commits, which is safe.
         since = topic.assignment_epochs
         if since is None or len(since) != len(topic.partitions):
             since = [max(member_epoch, NO_EPOCH)] * len(topic.partitions)
@@ -210,7 +209,7 @@ _WRITERS: Mapping[Kind, Callable[[Any], Any]] = {
     Kind.MEMBER: _write_subscription,
     Kind.TARGET: lambda value: stored.ConsumerGroupTargetAssignmentMetadataValue(value.epoch, value.made_ms),
     Kind.TARGET_OF_MEMBER: _write_target,
-    Kind.STANDING: _write_standing,
+    Kind.ASSIGNMENT: _write_standing,
     Kind.REGEX: lambda value: stored.ConsumerGroupRegularExpressionValue(
         sorted(value.topics), value.version, value.resolved_ms
     ),
@@ -224,7 +223,7 @@ _READERS: Mapping[Kind, tuple[type[Any], Callable[[Any], Any]]] = {
         lambda value: TargetEpoch(value.assignment_epoch, value.assignment_timestamp),
     ),
     Kind.TARGET_OF_MEMBER: (stored.ConsumerGroupTargetAssignmentMemberValue, _read_target),
-    Kind.STANDING: (stored.ConsumerGroupCurrentMemberAssignmentValue, _read_standing),
+    Kind.ASSIGNMENT: (stored.ConsumerGroupCurrentMemberAssignmentValue, _read_standing),
     Kind.REGEX: (
         stored.ConsumerGroupRegularExpressionValue,
         lambda value: ResolvedRegex(frozenset(value.topics), value.version, value.timestamp),

@@ -1,7 +1,4 @@
-"""What a group reads, and who shall read it: topics by the metadata, and the target of every member.
-
-What never lives here: members' ways to their targets, timers.
-"""
+"""Computes the target assignment of a KIP-848 group from its subscriptions and the cluster metadata."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ def topic_ids(names: Iterable[str], image: ClusterImage) -> frozenset[bytes]:
 def topics_hash(names: Iterable[str], image: ClusterImage) -> int:
     """64 signed bits that change with the topics' ids and numbers of partitions; 0 where none of them exists.
 
-    Kafka's is another hash of the same: a group that comes from there is assigned anew once.
+    Kafka uses a different hash, so a group migrated from Kafka is reassigned once.
     """
     topics = [image.topics_by_name[name] for name in sorted(names) if name in image.topics_by_name]
     if not topics:
@@ -36,13 +33,13 @@ def topics_hash(names: Iterable[str], image: ClusterImage) -> int:
 
 
 def preferred_assignor(group: ConsumerGroup, assignors: Sequence[Assignor]) -> Assignor:
-    """The one that most members ask for; the first that is configured where none asks."""
+    """The assignor that most members request, or the first configured one if none does."""
     votes = Counter(each.assignor for each in group.subscriptions.values() if each.assignor is not None)
     return max(assignors, key=lambda assignor: votes[assignor.name])
 
 
 def assign(draft: Draft, image: ClusterImage, assignor: Assignor, wall_ms: int) -> None:
-    """Make the target of the group's present epoch; members whose own does not change get no record."""
+    """Compute the target assignment of the current epoch. Members whose target is unchanged get no record."""
     readable = {each: topic_ids(each, image) for each in {draft.topics_of(s) for s in draft.subscriptions.values()}}
     members = {
         member_id: Subscriber(

@@ -1,4 +1,4 @@
-"""How consumer groups look from outside: to an administrator, in a list. Reads, never changes."""
+"""Describes a KIP-848 group for ConsumerGroupDescribe."""
 
 from __future__ import annotations
 
@@ -8,21 +8,20 @@ from moldau.core.coordinators.group.consumer.member import held_by
 
 
 def described(group: ConsumerGroup, assignor: str) -> DescribedConsumerGroup:
-    """The group as an administrator sees it."""
     members = []
     for member_id, subscription in group.subscriptions.items():
-        standing = group.standing(member_id)
+        current = group.standing(member_id)
         members.append(
             DescribedConsumer(
                 member_id=member_id,
                 instance_id=subscription.instance_id,
                 rack_id=subscription.rack_id,
-                epoch=standing.epoch,
+                epoch=current.epoch,
                 client_id=subscription.client_id,
                 client_host=subscription.client_host,
                 topics=sorted(subscription.topics),
                 regex=subscription.regex,
-                assigned=held_by(standing),
+                assigned=held_by(current),
                 target=group.target.get(member_id, NO_PARTITIONS),
                 is_classic=subscription.classic is not None,
             )

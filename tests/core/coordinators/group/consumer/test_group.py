@@ -15,7 +15,7 @@ def test_a_draft_changes_the_group_by_its_records_only() -> None:
     draft = Draft(group)
     draft.put(Kind.MEMBER, Subscription(instance_id="i", topics=frozenset({"t"}), regex="x"), "m")
     draft.put(Kind.REGEX, ResolvedRegex(frozenset({"x"})), "x")
-    draft.put(Kind.STANDING, Standing(epoch=1, assigned={T: {0: 1}}), "m")
+    draft.put(Kind.ASSIGNMENT, Standing(epoch=1, assigned={T: {0: 1}}), "m")
     draft.put(Kind.GROUP, GroupEpoch(2, 9))
     assert (group.subscriptions, group.owners, group.epoch) == ({}, {}, 1)
     for record in draft.records:
@@ -36,16 +36,16 @@ def test_states_follow_from_epochs() -> None:
     assert group.state is ConsumerGroupState.ASSIGNING
     group.put(Kind.TARGET, TargetEpoch(2))
     assert group.state is ConsumerGroupState.RECONCILING
-    group.put(Kind.STANDING, Standing(epoch=2), "m")
+    group.put(Kind.ASSIGNMENT, Standing(epoch=2), "m")
     assert group.state is ConsumerGroupState.STABLE
 
 
 def test_a_partition_is_free_when_its_last_owner_says_so() -> None:
     group = Draft(ConsumerGroup("g"))
-    group.put(Kind.STANDING, Standing(revoking={T: {0: 1}}), "a")
+    group.put(Kind.ASSIGNMENT, Standing(revoking={T: {0: 1}}), "a")
     assert not group.is_free_for("b", T, 0)
-    group.put(Kind.STANDING, Standing(assigned={T: {0: 2}}), "b")
-    group.put(Kind.STANDING, None, "a")  # too late to free what is another's by now
+    group.put(Kind.ASSIGNMENT, Standing(assigned={T: {0: 2}}), "b")
+    group.put(Kind.ASSIGNMENT, None, "a")  # too late to free what is another's by now
     assert not group.is_free_for("a", T, 0)
     group.remove_member("b")
     assert group.is_free_for("a", T, 0)

@@ -37,7 +37,7 @@ CHANGES = [
     Change("g", Kind.MEMBER, "m", Subscription()),
     Change("g", Kind.TARGET, "", TargetEpoch(3, 1000)),
     Change("g", Kind.TARGET_OF_MEMBER, "m", {T: frozenset({0, 2})}),
-    Change("g", Kind.STANDING, "m", Standing(epoch=3, previous_epoch=2, assigned={T: {0: 2}}, revoking={T: {1: 3}})),
+    Change("g", Kind.ASSIGNMENT, "m", Standing(epoch=3, previous_epoch=2, assigned={T: {0: 2}}, revoking={T: {1: 3}})),
     Change("g", Kind.REGEX, "x.*", ResolvedRegex(frozenset({"xy"}), 12, 1000)),
 ]
 
