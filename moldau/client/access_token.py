@@ -14,12 +14,12 @@ import json
 import threading
 import time
 from collections.abc import Mapping
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlencode, urlsplit
 
 from moldau.client.errors import LoginFailed
+from moldau.client.http_client import HttpClient, HttpFailure, basic_authorization
 from moldau.security.trust import client_context
 
 ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
@@ -111,33 +111,21 @@ def _asked_for(settings: Mapping[str, str]) -> AccessToken:
 
 
 def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
-    parts = urlsplit(url)
-    login = f"{_given(settings, CLIENT_ID)}:{_given(settings, CLIENT_SECRET)}"
     scope = settings.get(SCOPE)
     form = {"grant_type": "client_credentials", **({"scope": scope} if scope else {})}
     headers = {
         "Accept": "application/json",
-        "Authorization": f"Basic {base64.b64encode(login.encode()).decode()}",
+        "Authorization": basic_authorization(_given(settings, CLIENT_ID), _given(settings, CLIENT_SECRET)),
         "Content-Type": "application/x-www-form-urlencoded",
     }
-    connection: HTTPConnection | None = None
     try:
-        host = parts.hostname or ""
-        if parts.scheme == "https":
-            context = client_context(settings.get(CA) or None)
-            connection = HTTPSConnection(host, parts.port, timeout=TIMEOUT_S, context=context)
-        else:
-            connection = HTTPConnection(host, parts.port, timeout=TIMEOUT_S)
+        parts = urlsplit(url)
+        tls = client_context(settings.get(CA) or None) if parts.scheme == "https" else None
+        client = HttpClient(parts.hostname or "", parts.port, tls, timeout_s=TIMEOUT_S, response_max=BYTES_MAX)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        connection.request("POST", target, urlencode(form), headers)
-        answer = connection.getresponse()
-        return answer.status, answer.read(BYTES_MAX)
-    except (OSError, HTTPException, ValueError) as error:
-        why = getattr(error, "verify_message", "") or getattr(error, "strerror", "") or type(error).__name__
-        raise LoginFailed(f"no access token from {url}: {why}") from None
-    finally:
-        if connection is not None:
-            connection.close()
+        return client.request("POST", target, urlencode(form).encode(), headers)[:2]
+    except (HttpFailure, OSError, ValueError) as error:
+        raise LoginFailed(f"no access token from {url}: {getattr(error, 'strerror', '') or error}") from None
 
 
 def _end_of(token: str) -> float:

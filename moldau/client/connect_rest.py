@@ -5,19 +5,18 @@ For threads; one connection for each request. Never here: what connectors do wit
 
 from __future__ import annotations
 
-import base64
-import http.client
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import quote
 
 import msgspec
 
+from moldau.client.http_client import HttpClient, HttpFailure, parse_base_url
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.trust import client_context
 
-ANSWER_MAX = 64 << 20
+RESPONSE_MAX = 64 << 20
 
 FAILED = "FAILED"
 NOT_MODIFIED = 304
@@ -94,23 +93,13 @@ class ConnectClient:
     """
 
     def __init__(self, url: str, *, ca_file: str | None = None, timeout_s: float = 10.0) -> None:
-        try:
-            parts = urlsplit(url if "//" in url else f"http://{url}")
-            self._host, port = parts.hostname or "", parts.port
-        except ValueError as error:
-            raise ConfigError(f"the address of Connect is no URL: {error}") from None
-        if parts.scheme not in ("http", "https") or not self._host or parts.query or parts.fragment:
-            raise ConfigError("the address of Connect is not http://HOST:PORT or https://HOST:PORT")
-        self._port = port or (443 if parts.scheme == "https" else 80)
-        self._tls = client_context(ca_file) if parts.scheme == "https" else None
-        self._path = parts.path.rstrip("/")
-        self._timeout_s = timeout_s
-        name = f"[{self._host}]" if ":" in self._host else self._host
-        self.url = f"{parts.scheme}://{name}:{self._port}{self._path}"  # without the login
+        base = parse_base_url(url, "the address of Connect")
+        self.url, self._path = base.url, base.path
+        tls = client_context(ca_file) if base.is_https else None
+        self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
         self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
-        if parts.username:
-            login = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
-            self._headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
+        if base.authorization:
+            self._headers["Authorization"] = base.authorization
 
     def connectors(self) -> list[ConnectorStatus]:
         """All of them, by name."""
@@ -181,7 +170,10 @@ class ConnectClient:
             content = msgspec.json.encode(body)
         if content is not None:
             headers["Content-Type"] = "application/json"
-        status, said = self._exchange(method, self._path + path, content, headers)
+        try:
+            status, said, _ = self._http.request(method, self._path + path, content, headers)
+        except HttpFailure as error:
+            raise ConnectUnreachable(f"cannot reach Connect at {self.url}: {error}") from None
         try:
             answer = msgspec.json.decode(said) if said else None
         except (msgspec.DecodeError, RecursionError):
@@ -191,30 +183,8 @@ class ConnectClient:
         if isinstance(answer, dict) and "message" in answer:
             raise ConnectRefused(status, str(answer["message"]))
         if status in (401, 403):
-            raise ConnectRefused(status, f"{self.url} wants another login (HTTP {status})")
-        raise ConnectUnreachable(f"what answers at {self.url} is no Connect worker: HTTP {status}")
-
-    def _exchange(self, method: str, target: str, body: bytes | None, headers: dict[str, str]) -> tuple[int, bytes]:
-        connection = (
-            http.client.HTTPConnection(self._host, self._port, timeout=self._timeout_s)
-            if self._tls is None
-            else http.client.HTTPSConnection(self._host, self._port, timeout=self._timeout_s, context=self._tls)
-        )
-        try:
-            connection.request(method, target, body, headers)
-            answer = connection.getresponse()
-            said = answer.read(ANSWER_MAX + 1)
-        except TimeoutError:
-            raise ConnectUnreachable(f"Connect at {self.url} does not answer in time") from None
-        except http.client.HTTPException:
-            raise ConnectUnreachable(f"what answers at {self.url} does not speak HTTP") from None
-        except OSError as error:
-            raise ConnectUnreachable(f"Connect does not answer at {self.url}: {error.strerror or error}") from None
-        finally:
-            connection.close()
-        if len(said) > ANSWER_MAX:
-            raise ConnectUnreachable(f"{self.url} answered with more than {ANSWER_MAX} bytes")
-        return answer.status, said
+            raise ConnectRefused(status, f"{self.url} rejected the credentials (HTTP {status})")
+        raise ConnectUnreachable(f"the server at {self.url} is not a Connect worker: HTTP {status}")
 
 
 def _status(status: Mapping[str, Any], info: Mapping[str, Any]) -> ConnectorStatus:

@@ -8,7 +8,6 @@ with the group's description, and forgets it with the member.
 
 from __future__ import annotations
 
-import http.client
 import socket
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -21,12 +20,13 @@ import msgspec
 from moldau.client.admin import Member
 from moldau.client.config import split_address
 from moldau.client.errors import NoAddress
+from moldau.client.http_client import HttpClient, HttpFailure
 from moldau.core.base.errors import MoldauError
 from moldau.worker.http import Refused
 
 _TIMEOUT_S = 10.0
 _KNOWN_S = 1.0  # how long a description of the group is used
-_ANSWER_MAX = 64 << 20
+_RESPONSE_MAX = 64 << 20
 
 _ANYWHERE = ("0.0.0.0", "::")
 
@@ -90,7 +90,9 @@ class Peers:
         if "@" not in member.client_id or not address:
             raise Refused(503, f"a process at {member.host} has a part of this table, and answers no queries")
         try:
-            status, content = _get(address, path)
+            client = HttpClient(*split_address(address), timeout_s=_TIMEOUT_S, response_max=_RESPONSE_MAX)
+            # Every listener accepts this host name, whatever its address is called.
+            status, content, _ = client.request("GET", path, None, {"Host": "localhost"})
             if status == 200:
                 found = _share.decode(content)
                 if found.member == member.id:
@@ -98,21 +100,10 @@ class Peers:
             elif status == 400:
                 raise Refused(400, msgspec.json.decode(content)["message"])
             reason = f"it answers with status {status}" if status != 200 else "another process answers there"
-        except (OSError, http.client.HTTPException, msgspec.MsgspecError, NoAddress) as error:
+        except (HttpFailure, msgspec.MsgspecError, NoAddress) as error:
             reason = str(error) or type(error).__name__
         raise Refused(
             503,
             f"a part of this table is with the process at {member.host}, and {address} cannot be asked: {reason}. "
             "Start each process with an address that the others reach: --http HOST:PORT, or application.server",
         )
-
-
-def _get(address: str, path: str) -> tuple[int, bytes]:
-    connection = http.client.HTTPConnection(*split_address(address), timeout=_TIMEOUT_S)
-    try:
-        # By this name every listener answers, whatever name its address has.
-        connection.request("GET", path, headers={"Host": "localhost"})
-        answer = connection.getresponse()
-        return answer.status, answer.read(_ANSWER_MAX)
-    finally:
-        connection.close()

@@ -9,7 +9,8 @@ import pytest
 
 from moldau.client.connect_rest import ConnectClient, ConnectRefused, ConnectUnreachable, TaskStatus
 from moldau.core.base.errors import ConfigError
-from moldau.worker.http import HttpListener, Refused, Reply, Request, route
+from moldau.worker.http import Refused, Reply, Request, route
+from moldau.worker.http_server import HttpListener
 
 TRACE = "org.apache.kafka.connect.errors.ConnectException: <b>no</b>\n\tat java.lang.Thread.run"
 STATUS = {
@@ -59,9 +60,9 @@ def test_answers_without_a_body_and_refusals(client: ConnectClient) -> None:
 
 
 def test_ends_that_are_no_worker(client: ConnectClient) -> None:
-    with pytest.raises(ConnectUnreachable, match="no Connect worker: HTTP 502"):
+    with pytest.raises(ConnectUnreachable, match="not a Connect worker: HTTP 502"):
         client.plugins()
-    with pytest.raises(ConnectUnreachable, match=r"does not answer at http://127\.0\.0\.1:1: Connection refused"):
+    with pytest.raises(ConnectUnreachable, match=r"reach Connect at http://127\.0\.0\.1:1: Connection refused"):
         ConnectClient("127.0.0.1:1").connectors()
 
 

@@ -1,7 +1,7 @@
 """Fetches the token signing keys (JWKS) from a file or by one HTTPS GET, limited in time and size. Blocking.
 
-No redirects, proxies or cookies: only the configured address is trusted. urllib.request is not used because it follows
-redirects to plain HTTP and applies its timeout to each read.
+No redirects, proxies or cookies: only the configured address is trusted. It does not share
+`moldau.client.http_client`: the broker may not import that layer, and needs a deadline for the whole response.
 """
 
 from __future__ import annotations
