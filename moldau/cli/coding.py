@@ -17,7 +17,8 @@ from moldau.client.headers import headers_of
 from moldau.core.base.text import decode_text
 from moldau.registry.client import Registered, RegistryClient, RegistryRefused, RegistryUnreachable
 from moldau.registry.decoding import Decoder, resolved
-from moldau.registry.formats import SchemaError, exact_json, parse
+from moldau.registry.formats import exact_json, parse
+from moldau.registry.formats.errors import SchemaError
 
 LATEST = "latest"
 TOLD_MAX = 20  # distinct problems that are reported

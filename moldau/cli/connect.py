@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from moldau.client.config import Connection
     from moldau.connect.config import WorkerSettings
     from moldau.connect.worker import Worker
-    from moldau.worker.http import HttpListener
+    from moldau.worker.http_server import HttpListener
 
 
 @click.group()
@@ -121,7 +121,7 @@ def _connection(settings: WorkerSettings, connection: Connection) -> Connection:
 
 def _listener(worker: Worker) -> HttpListener:
     from moldau.connect.rest import RestApi
-    from moldau.worker.http import HttpListener
+    from moldau.worker.http_server import HttpListener
 
     name = worker.settings.listeners
     parts = urlsplit(name if "//" in name else f"//{name}")

@@ -89,7 +89,7 @@ class RestApi:
 
     def _list(self, request: Request) -> Any:
         shown = {"status": self._status, "info": self._info}
-        expand = [value for name, value in request.given if name == "expand" and value in shown]
+        expand = [value for name, value in request.query_pairs if name == "expand" and value in shown]
         if not expand:
             return list(self._worker.connectors)
         return {name: {each: shown[each](one) for each in expand} for name, one in self._worker.connectors.items()}
@@ -269,7 +269,7 @@ def _translated(handler: Handler) -> Handler:
 def _object(request: Request) -> dict[str, Any]:
     body = request.json()
     if not isinstance(body, dict):
-        raise Refused(400, "the request's body is no object with settings")
+        raise Refused(400, "the request's body is not a JSON object")
     return body
 
 

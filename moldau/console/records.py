@@ -9,7 +9,8 @@ import msgspec
 
 from moldau.console.masking import Mask, Part, without
 from moldau.core.protocol.batch import Record
-from moldau.registry.formats import OPAQUE_BYTES, UNKNOWN_FIELDS, exact_json
+from moldau.registry.formats import exact_json
+from moldau.registry.formats.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 Headers = Iterable[tuple[str, bytes | None]]
 

@@ -1,7 +1,6 @@
-"""Who asks, and what they may do: both are the broker's answers to the caller's own login.
+"""Authentication and authorization of REST callers, both delegated to the broker with the caller's own credentials.
 
-A subject `T-key` or `T-value` has the rights of topic T. An answer holds for some seconds; nothing is kept that would
-let somebody log in. Never here: what an operation needs (`api`).
+The subjects `T-key` and `T-value` have the ACLs of topic T. Results are cached for a few seconds; credentials are not.
 """
 
 from __future__ import annotations
@@ -31,9 +30,9 @@ from moldau.security.acl import Operation
 
 VALID_S = 15.0
 CALLERS_MAX = 1000
-TOPICS_MAX = 20_000  # whose rights are kept for a caller
+TOPICS_MAX = 20_000  # cached per caller
 CHUNK = 1000  # topics in one request
-UNKNOWN = -(1 << 31)  # the broker does not say
+UNKNOWN = -(1 << 31)  # the broker did not report the authorized operations
 CLIENT_ID = "moldau-registry-caller"
 NOT_LOGGED_IN = 401
 FAILED_LOGIN = (ErrorCode.SASL_AUTHENTICATION_FAILED, ErrorCode.ILLEGAL_SASL_STATE)
@@ -42,14 +41,14 @@ OPERATION_NAMES = {Operation.READ: "read", Operation.WRITE: "write", Operation.A
 
 
 class Caller(Protocol):
-    """What somebody may do."""
+    """The permissions of an authenticated caller."""
 
     def allowed(self, operation: Operation, names: Collection[str]) -> Collection[str]:
-        """Those of the subjects with which they may do it."""
+        """The subjects among `names` on which the operation is allowed."""
         ...
 
     def require(self, operation: Operation, subject: str) -> None:
-        """Raises Refusal where they may not."""
+        """Raises Refusal if the operation is not allowed."""
         ...
 
     def require_cluster(self, operation: Operation) -> None: ...
@@ -57,12 +56,12 @@ class Caller(Protocol):
 
 class Access(Protocol):
     def caller(self, authorization: str | None) -> Caller:
-        """Who has these credentials (a header `Authorization`). Raises Refusal."""
+        """Authenticate the value of an `Authorization` header. Raises Refusal."""
         ...
 
 
 class Open:
-    """Everybody may do everything, as on a broker without SASL. Both the access and the caller."""
+    """Allows everything, like a broker without SASL. It is both the authenticator and the caller."""
 
     def caller(self, authorization: str | None) -> Caller:  # noqa: ARG002
         return self
@@ -79,7 +78,7 @@ class Open:
 
 @dataclass
 class _Rights:
-    """The broker's answers for one login: bits by Kafka's numbers of the operations. `mechanism`: that it accepted."""
+    """Kafka's authorized-operations bit fields for one login. `mechanism`: the one that the broker accepted."""
 
     until_s: float
     mechanism: str = ""
@@ -88,10 +87,10 @@ class _Rights:
 
 
 class BrokerAccess:
-    """Logs in at the broker with what a caller sends: Bearer by OAUTHBEARER, Basic by the mechanism of `connection`.
+    """Logs in to the broker with a caller's credentials: Bearer by OAUTHBEARER, Basic by `connection`'s mechanism.
 
-    A user may have a password for another mechanism only, as where administrators are in the broker's settings (PLAIN)
-    and all others in the metadata (SCRAM): those that the broker accepts are tried then.
+    If that fails, the broker's other password mechanisms are tried: administrators may be in the broker's settings
+    (PLAIN) and all other users in the metadata (SCRAM).
     """
 
     def __init__(self, connection: Connection, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -122,7 +121,7 @@ class BrokerAccess:
         return caller
 
     def _by_another(self, credentials: Mapping[str, str], tried: str, rights: _Rights, refused: Refusal) -> _LoggedIn:
-        """Log in by what else the broker accepts. Raises the first refusal where nothing else helps."""
+        """Try the broker's other mechanisms. Raises the original error if all fail."""
         try:
             accepted = accepted_mechanisms(without_login(self._connection), CLIENT_ID)
         except MoldauError:
@@ -145,15 +144,15 @@ class BrokerAccess:
 
     def _as(self, credentials: Mapping[str, str], mechanism: str, rights: _Rights) -> _LoggedIn:
         rights.mechanism = mechanism
-        # Nothing of the registry's own login. Its certificate is none beside SASL: a listener that wants one from every
-        # client would let no caller in without it.
+        # Drop the registry's own SASL login. Its TLS certificate stays: with SASL it is not an identity, and a listener
+        # may require one from every client.
         kept = {name: text for name, text in self._connection.settings.items() if not name.startswith("sasl.")}
         kept.pop("transactional.id", None)
         settings = {**kept, **credentials, "sasl.mechanism": mechanism, "client.id": CLIENT_ID}
         return _LoggedIn(replace(self._connection, settings=settings), rights)
 
     def _rights(self, name: bytes) -> _Rights:
-        """Those that are known, or new ones for a login that is to be checked: by the mechanism that it had last."""
+        """The cached entry, or an empty one that remembers the last mechanism that worked."""
         with self._guard:
             known = self._known.get(name)
             if known is not None and known.until_s > self._now_s():
@@ -164,7 +163,7 @@ class BrokerAccess:
 
 
 class _LoggedIn:
-    """A caller whose login the broker accepts. For one request."""
+    """An authenticated caller, for one request."""
 
     def __init__(self, connection: Connection, rights: _Rights) -> None:
         self.rights = rights
@@ -214,15 +213,15 @@ class _LoggedIn:
         except KafkaError as error:
             if error.code in FAILED_LOGIN:
                 raise Refusal(NOT_LOGGED_IN, f"The cluster does not accept this login: {error.message}") from None
-            raise not_stored(f"The cluster does not say what you may do: {error}") from None
+            raise not_stored(f"Could not get your permissions from the cluster: {error}") from None
         except MoldauError as error:
-            raise not_stored(f"The cluster does not say what you may do: {error}") from None
+            raise not_stored(f"Could not get your permissions from the cluster: {error}") from None
         if len(rights.topics) > TOPICS_MAX:
             rights.topics = {name: rights.topics[name] for name in topics}
 
 
 def _rights_of(brokers: Brokers, topics: list[str]) -> Mapping[str, int]:
-    """Of topics that are there, and of those that are not."""
+    """The authorized operations per topic, also for topics that do not exist."""
     request = MetadataRequest(
         [MetadataRequestTopic(name=name) for name in topics],
         allow_auto_topic_creation=False,
@@ -234,18 +233,16 @@ def _rights_of(brokers: Brokers, topics: list[str]) -> Mapping[str, int]:
 
 
 def _credentials(authorization: str | None) -> dict[str, str]:
-    """The settings of a login; a password is good for several mechanisms. Raises Refusal."""
+    """The client settings for an `Authorization` header; Basic leaves the mechanism open. Raises Refusal."""
     scheme, _, value = (authorization or "").strip().partition(" ")
     if scheme.lower() == "bearer" and value:
         return {"sasl.mechanism": "OAUTHBEARER", "sasl.password": value.strip()}
     if scheme.lower() != "basic":
-        raise Refusal(NOT_LOGGED_IN, "This registry wants the login of a user of the cluster, by Basic or Bearer")
+        raise Refusal(NOT_LOGGED_IN, "This registry requires the credentials of a cluster user, as Basic or Bearer")
     try:
         user, colon, password = base64.b64decode(value, validate=True).decode().partition(":")
     except (binascii.Error, UnicodeDecodeError):
         user = colon = password = ""
     if not (user and colon and password) or "\0" in user + password:
-        raise Refusal(
-            NOT_LOGGED_IN, "The credentials are not those of Basic: a user, a colon and a password, in base64"
-        )
+        raise Refusal(NOT_LOGGED_IN, "Invalid Basic credentials: expected USER:PASSWORD in base64")
     return {"sasl.username": user, "sasl.password": password}

@@ -6,7 +6,7 @@
     /config[/{subject}]   /mode[/{subject}]   /contexts   /v1/metadata/id|version
     /contexts/{context}/...      the same for the subjects of a context
 
-What each route answers is in `moldau.registry.rest`. Here are the routes, logins, and what operators ask for.
+This module has the route table, authentication, `/health` and `/metrics`.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class RestApi:
         return handle
 
     def _health(self, _request: Request) -> Reply:
-        """For load balancers and probes: without a login, and without names."""
+        """For load balancers and probes. It needs no login, so it shows no subject names."""
         state = self._topic.view.state
         leader = self._leadership.leads or bool(state.leader)
         ok = leader and not self._topic.problem
@@ -139,7 +139,7 @@ class RestApi:
         return Reply(body, 200 if ok else 503)
 
     def _new_metrics(self) -> Metrics:
-        """For Prometheus, without a login: numbers only."""
+        """Served without a login, so they have no labels."""
         metrics = Metrics()
         gauges: list[tuple[str, str, Callable[[], int]]] = [
             ("leads", "1 while this registry writes.", lambda: self._leadership.leads),

@@ -1,4 +1,4 @@
-"""Whether a schema may follow the versions of a subject: their compatibility at the subject's level."""
+"""Checks a new schema against a subject's versions at the subject's compatibility level."""
 
 from __future__ import annotations
 
@@ -15,10 +15,7 @@ from moldau.registry.state import State, Version
 def incompatibilities(
     state: State, parser: Parser, subject: str, schema: Schema, others: Sequence[Version], metadata: Any = None
 ) -> list[str]:
-    """Why `schema` may not follow `others` (in order) at the subject's level: the newest of them that is in the way.
-
-    In the form in which registries say it, see `explaining`. Empty: it may.
-    """
+    """Messages about the newest of `others` (oldest first) that `schema` is incompatible with; empty if none."""
     config = state.setting_in_force(Kind.CONFIG, subject)
     level, group = state.level(subject), config.get("compatibilityGroup")
     validates = bool(config.get("validateFields"))
@@ -55,7 +52,7 @@ def _differences(parser: Parser, schema: Schema, version: Version, level: str, *
 
 
 def _reserved(schema: Schema, metadata: Any, before: Any) -> list[str]:
-    """Names that the metadata reserve stay reserved, and no field takes them."""
+    """A name reserved in the metadata must stay reserved, and no field may use it."""
     names = contracts.reserved_names(metadata)
     lost, taken = contracts.reserved_names(before) - names, names.intersection(schema.fields)
     return [

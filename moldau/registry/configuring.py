@@ -1,4 +1,4 @@
-"""What becomes of a request for a level or a mode of a subject, of a context, or of all."""
+"""Decides requests that change the compatibility level or mode of a subject, a context or the whole registry."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ LEVELS = frozenset(
     {"NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"}
 )
 MODES = frozenset({"READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"})
-_TYPES = {str: "text", bool: "true or false", dict: "object"}
+_TYPES = {str: "a string", bool: "true or false", dict: "an object"}
 POLICIES = frozenset({"STRICT", "LENIENT"})
 
-# Fields of a config beside its level, and their types.
+# The config fields other than the level, and their types.
 CONFIG_FIELDS: Mapping[str, type] = {
     "alias": str,
     "normalize": bool,
@@ -35,10 +35,7 @@ CONFIG_FIELDS: Mapping[str, type] = {
 
 
 def set_level(state: State, scope: str | None, wanted: dict[str, Any]) -> Decision:
-    """`wanted`: the request's body. What it does not name stays as it was; null takes a setting away.
-
-    The answer is what is set then.
-    """
+    """`wanted` is the request body: omitted fields stay, null removes one. Responds with the resulting config."""
     if scope is not None and not (subjects.is_valid(scope) or _is_context(scope)):
         raise errors.invalid_subject(scope)
     asked = {name: value for name, value in wanted.items() if name != "compatibility"}
@@ -65,7 +62,7 @@ def _check_setting(name: str, value: Any) -> None:
     elif name not in CONFIG_FIELDS:
         raise Refusal(422, f"Unrecognized field: {name}")
     elif value is not None and not isinstance(value, CONFIG_FIELDS[name]):
-        raise Refusal(422, f"`{name}` is no {_TYPES[CONFIG_FIELDS[name]]}")
+        raise Refusal(422, f"`{name}` must be {_TYPES[CONFIG_FIELDS[name]]}")
     elif name == "compatibilityPolicy" and value is not None and value not in POLICIES:
         raise Refusal(422, f"Invalid compatibilityPolicy {value!r}. Valid values are STRICT and LENIENT")
     elif name.endswith("RuleSet"):
@@ -73,7 +70,7 @@ def _check_setting(name: str, value: Any) -> None:
 
 
 def delete_level(state: State, scope: str | None) -> Decision:
-    """The answer is what was set."""
+    """Responds with the deleted config."""
     check_writable(state, scope)
     found = state.setting(Kind.CONFIG, scope)
     if found is None and scope is not None:
@@ -82,12 +79,12 @@ def delete_level(state: State, scope: str | None) -> Decision:
 
 
 def config_of(fields: dict[str, Any]) -> dict[str, Any]:
-    """A stored level as it is answered."""
+    """A stored config in the form of a response."""
     return {name: value for name, value in fields.items() if name != "subject"}
 
 
 def set_mode(state: State, scope: str | None, mode: Any, *, force: bool) -> Decision:
-    """None takes the mode away. IMPORT is for what has no schemas yet; `force` lets it be set anyway."""
+    """None removes the mode. IMPORT requires a scope without schemas, unless `force` is set."""
     if scope is not None and not (subjects.is_valid(scope) or _is_context(scope)):
         raise errors.invalid_subject(scope)
     if mode is None:
@@ -106,7 +103,7 @@ def set_mode(state: State, scope: str | None, mode: Any, *, force: bool) -> Deci
 
 
 def delete_mode(state: State, scope: str | None, *, recursive: bool = False) -> Decision:
-    """The answer is the mode that was set. `recursive`: with a context's mode end those of its subjects."""
+    """Responds with the deleted mode. `recursive` also deletes the modes of a context's subjects."""
     found = state.setting(Kind.MODE, scope)
     records = unset_records(state, Kind.MODE, scope)
     if recursive and (scope is None or _is_context(scope)):
@@ -120,7 +117,7 @@ def delete_mode(state: State, scope: str | None, *, recursive: bool = False) -> 
 
 
 def delete_context(state: State, context: str) -> Decision:
-    """An empty one, with its level and mode."""
+    """Delete an empty context with its level and mode."""
     if context == DEFAULT or context not in state.contexts():
         raise errors.context_not_found(context)
     if any(subjects.context_of(name) == context for name in state.subjects(deleted=True)):

@@ -1,7 +1,6 @@
-"""What a version has beside its schema: metadata and rules.
+"""Data contracts: the metadata and rule set of a schema version. Rules are stored here and executed by serializers.
 
-They come from the request or else from the version before, with the defaults and overrides of the subject's config.
-Never here: what rules do. The serializers carry them out.
+Both come from the request or else the previous version, merged with the subject config's defaults and overrides.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ RULES = {
     "domainRules": _READS_AND_WRITES,
     "encodingRules": _READS_AND_WRITES,
 }
-RESERVED = "confluent:reserved"  # a property: names that no field may have, with commas between
+RESERVED = "confluent:reserved"  # a metadata property: comma-separated names that no field may have
 
 
 def metadata_for(config: Mapping[str, Any], given: Any) -> Any:
-    """`given` between what the config has as defaults and as overrides."""
+    """Merge the config's defaults, `given` and the config's overrides, in that order."""
     default, override = config.get("defaultMetadata"), config.get("overrideMetadata")
     if not default and not override:
         return given
@@ -44,7 +43,7 @@ def rules_for(config: Mapping[str, Any], given: Any) -> Any:
 
 
 def _merged(first: Mapping[str, Any], last: Mapping[str, Any]) -> dict[str, Any]:
-    """Properties of `last` count where both have one; tags and sensitive names are put together."""
+    """`last` wins for properties that both have; tags and sensitive names are combined."""
     found = {**first, **last}
     for name in found:
         one, other = first.get(name), last.get(name)
@@ -56,11 +55,11 @@ def _merged(first: Mapping[str, Any], last: Mapping[str, Any]) -> dict[str, Any]
 
 
 def check_rules(rule_set: Any) -> None:
-    """Raises Refusal for rules that no serializer could carry out."""
+    """Raises Refusal for rules that no serializer could execute."""
     for kind, modes in RULES.items():
         rules = (rule_set or {}).get(kind) or []
         if not isinstance(rules, list) or not all(isinstance(rule, dict) for rule in rules):
-            raise invalid_rules(f"`{kind}` is no list of rules")
+            raise invalid_rules(f"`{kind}` is not a list of rules")
         names = [rule.get("name") for rule in rules]
         for rule, name in zip(rules, names, strict=True):
             if not isinstance(name, str) or not name:
@@ -79,7 +78,7 @@ def has_rule(rule_set: Any, rule_type: str) -> bool:
 
 
 def reserved_names(metadata: Any) -> set[str]:
-    """Names that `metadata` keep free for later fields."""
+    """The field names that `metadata` reserves."""
     text = property_of(metadata, RESERVED)
     return {name.strip() for name in str(text or "").split(",") if name.strip()}
 

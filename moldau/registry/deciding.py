@@ -1,6 +1,6 @@
-"""What becomes of a request that changes something: the records to write and the answer, or a refusal.
+"""Decides requests that register or delete schemas: returns the records to write and the response, or raises.
 
-Decided against the state, which only the records change once they are written. Never here: who may ask, and the topic.
+The state is only read here. It changes when the written records are replayed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 from moldau.registry import comparing, contracts, errors, subjects
 from moldau.registry.client import Reference
-from moldau.registry.formats import Schema, SchemaError
+from moldau.registry.formats import Schema
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.parsing import Parser
 from moldau.registry.records import TENANT, Key, Kind, Record, encode
 from moldau.registry.state import State, Version, digest_of
@@ -23,7 +24,7 @@ ANY_VERSION = -1
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """A schema as somebody sent it. `id` and `version`: only while the subject is in mode IMPORT."""
+    """A schema as a client sent it. `id` and `version` can be chosen only in IMPORT mode."""
 
     text: str
     kind: str = "AVRO"
@@ -41,7 +42,7 @@ class Decision(NamedTuple):
 
 
 class Canonical(NamedTuple):
-    """What is given as the registry would store it."""
+    """A submitted schema in the form in which it would be stored."""
 
     schema: Schema
     text: str
@@ -49,8 +50,8 @@ class Canonical(NamedTuple):
 
 
 def canonical(state: State, parser: Parser, subject: str, given: Given, *, is_new: bool = True) -> Canonical:
-    """Raises Refusal: for a new schema also for mistakes that registries took before, as defaults of another type."""
-    strict = is_new and state.mode(subject) != "IMPORT"  # what another registry took before is taken here
+    """Raises Refusal. A new schema is checked more strictly than stored ones, for example the types of defaults."""
+    strict = is_new and state.mode(subject) != "IMPORT"  # an import accepts what another registry accepted
     there = [parser.referred(subject, each, deleted=not strict) for each in given.references]
     references = tuple(
         each._replace(version=version.version) for each, version in zip(given.references, there, strict=True)
@@ -70,7 +71,7 @@ def canonical(state: State, parser: Parser, subject: str, given: Given, *, is_ne
 
 
 def find(state: State, parser: Parser, subject: str, given: Given, *, deleted: bool = False) -> Version | None:
-    """The newest version of a subject that has this schema. Metadata count if they are given."""
+    """The newest version of a subject that has this schema. Metadata and rules must match if they are given."""
     return _newest(
         *(state, parser, subject, given),
         deleted=deleted,
@@ -81,10 +82,10 @@ def find(state: State, parser: Parser, subject: str, given: Given, *, deleted: b
 def _newest(
     state: State, parser: Parser, subject: str, given: Given, *, fits: Callable[[Version], bool], deleted: bool = False
 ) -> Version | None:
-    """The newest version with the schema that `fits`. Raises Refusal where the schema cannot be read."""
+    """The newest version with the schema that `fits`. Raises Refusal if the schema is invalid."""
     versions = [each for each in reversed(state.versions(subject, deleted=deleted)) if fits(each)]
     for version in versions:
-        # As it stands there: also one that only another registry could read, and quickly.
+        # An exact match needs no parsing, so it also finds a schema that only another registry can parse.
         if (version.kind, version.text, version.references) == (given.kind, given.text, given.references):
             return version
     wanted = canonical(state, parser, subject, given, is_new=False)
@@ -92,9 +93,9 @@ def _newest(
 
 
 def _is_same(parser: Parser, version: Version, kind: str, wanted: Canonical) -> bool:
-    """Whether a version has this schema. What another registry wrote may differ in spaces.
+    """Whether a version has this schema. Text written by another registry may differ in whitespace.
 
-    A client that made its schema from classes sends the types themselves where the version refers to them.
+    A client that generates its schema from classes inlines the types that the version only references.
     """
     is_resolved = bool(version.references) and not wanted.references
     if version.kind != kind or (version.references != wanted.references and not is_resolved):
@@ -108,7 +109,7 @@ def _is_same(parser: Parser, version: Version, kind: str, wanted: Canonical) -> 
 
 
 def register(state: State, parser: Parser, subject: str, given: Given) -> Decision:
-    """The answer is the Version. Nothing is written where it is there already."""
+    """The response is the Version. Nothing is written if it already exists."""
     if not subjects.is_valid(subject):
         raise errors.invalid_subject(subject)
     latest = state.latest(subject)
@@ -116,7 +117,7 @@ def register(state: State, parser: Parser, subject: str, given: Given) -> Decisi
         if latest is None:
             raise errors.invalid_schema("it is empty")
         given = _with_schema_of(latest, given)
-    # As long as nobody says otherwise, a version has the metadata and the rules of the one before.
+    # By default a version inherits the metadata and rules of the previous one.
     config = state.setting_in_force(Kind.CONFIG, subject)
     contracts.check_rules(given.rule_set)
     metadata = given.metadata if given.metadata is not None or latest is None else latest.metadata
@@ -219,7 +220,7 @@ def _schema_id(state: State, context: str, given: Given, digest: bytes) -> int:
 
 
 def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Decision:
-    """The answer is the number."""
+    """The response is the version number."""
     check_writable(state, subject)
     version = state.version(subject, number)
     if version is None:
@@ -240,7 +241,7 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
 
 
 def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
-    """The answer is the numbers of the versions."""
+    """The response is the deleted version numbers."""
     check_writable(state, subject)
     every = state.versions(subject, deleted=True)
     left = [each for each in every if not each.is_deleted]
@@ -262,7 +263,7 @@ def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
 
 
 def _check_unused(state: State, versions: Sequence[Version], *, permanent: bool) -> None:
-    """Who is deleted softly still needs the schemas it refers to, until these are deleted for ever."""
+    """Raises if a version is referenced. A soft-deleted referrer blocks only permanent deletion."""
     for version in versions:
         users = [each for each in state.referring(*version.place, deleted=permanent) if each not in versions]
         if users:
@@ -270,7 +271,7 @@ def _check_unused(state: State, versions: Sequence[Version], *, permanent: bool)
 
 
 def _without_settings(state: State, subject: str) -> list[Record]:
-    """The level and the mode of a subject end with it."""
+    """A subject's level and mode are deleted with it."""
     return [record for kind in (Kind.CONFIG, Kind.MODE) for record in unset_records(state, kind, subject)]
 
 
@@ -286,12 +287,12 @@ def set_records(state: State, kind: Kind, scope: str | None, fields: dict[str, A
 
 
 def _put(state: State, key: Key, fields: Mapping[str, Any]) -> list[Record]:
-    """Under the bytes that are in force; others that mean the same would come back once those are deleted."""
+    """Write under the current key bytes, and delete equivalent keys: they would reappear after a later deletion."""
     *old, current = state.keys(key)
     return [*(Record(each, None) for each in old), Record(current, encode(fields))]
 
 
 def term(state: State, leader: str) -> Record:
-    """What a leader writes first, and again with everything that is deleted for ever: see `records`."""
+    """The NOOP record with the leader and the largest ids. A leader writes it first, and with every tombstone."""
     value = encode({"leader": leader, "largestIds": state.largest_ids()})
     return Record(Key(Kind.NOOP).encode(), value)

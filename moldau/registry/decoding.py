@@ -1,7 +1,6 @@
-"""Keys and values of records that were written by Confluent's serializers, as plain values.
+"""Decodes record keys and values written by Confluent's serializers.
 
-The id of the schema stands before the data, or in a header of the record. Never here: what is in a schema (`formats`)
-and how a registry is asked (`client`).
+The schema id precedes the data, or is in a record header.
 """
 
 from __future__ import annotations
@@ -12,37 +11,36 @@ import time
 import uuid
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import Reference, Registered, RegistryClient, RegistryRefused, RegistryUnreachable
-
-if TYPE_CHECKING:
-    from moldau.registry.formats import Named, Schema
+from moldau.registry.formats import Named, Schema, parse
+from moldau.registry.formats.errors import SchemaError
 
 logger = logging.getLogger("moldau.registry")
 
 BY_ID, BY_GUID = 0, 1  # the first byte
-ID_BYTES, GUID_BYTES = 5, 17  # the first byte and the number behind it
+ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 
-SCHEMAS_MAX = 1000  # that are kept
-RETRY_S = 5.0  # for this long a registry that did not answer is not asked again
-UNKNOWN_S = 60.0  # and an id that it did not know
-REFERENCES_MAX = 1000  # of one schema, with those of its references
+SCHEMAS_MAX = 1000  # in the cache
+RETRY_S = 5.0  # before an unreachable registry is tried again
+UNKNOWN_S = 60.0  # before an unknown id is looked up again
+REFERENCES_MAX = 1000  # of one schema, including transitive ones
 
 Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
 
 class Frame(NamedTuple):
-    """Where the schema of some data is, and the data itself."""
+    """A payload and the id of its schema."""
 
     schema: int | str  # an id, or a GUID
     payload: bytes
 
 
 class Decoded(NamedTuple):
-    """`problem` says why there is no value: no registry answers, the schema is unknown, or the data does not fit it."""
+    """`problem` says why there is no value: the registry is unreachable, the schema unknown, or the data invalid."""
 
     value: Any
     schema_id: int | str
@@ -51,14 +49,14 @@ class Decoded(NamedTuple):
 
 
 class _Unknown(NamedTuple):
-    """A schema that could not be had, until `until_s`."""
+    """A failed schema lookup, cached until `until_s`."""
 
     problem: str
     until_s: float
 
 
 def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> Frame | None:
-    """What a serializer put before the data; None where there is no such thing."""
+    """Split off the schema id that a serializer added; None if there is none."""
     if headers:
         pairs = headers.items() if isinstance(headers, Mapping) else headers
         name = KEY_HEADER if is_key else VALUE_HEADER
@@ -78,17 +76,17 @@ def _numbered(data: bytes) -> Frame | None:
 
 
 class Decoder:
-    """Decodes with the schemas of one registry, and keeps them. For threads."""
+    """Decodes with the schemas of one registry, which it caches. Thread-safe."""
 
     def __init__(self, client: RegistryClient, now_s: Callable[[], float] = time.monotonic) -> None:
         self._client = client
         self._now_s = now_s
         self._schemas: OrderedDict[int | str, Schema | _Unknown] = OrderedDict()
         self._guard = threading.Lock()
-        self._silent: _Unknown | None = None  # the registry itself
+        self._outage: _Unknown | None = None
 
     def decode(self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False) -> Decoded | None:
-        """None where no serializer wrote `data`. Never raises: see `Decoded.problem`."""
+        """None if `data` has no schema id. Never raises: see `Decoded.problem`."""
         found = None if data is None else frame(data, headers, is_key=is_key)
         if found is None:
             return None
@@ -106,11 +104,11 @@ class Decoder:
             if known is not None and not (isinstance(known, _Unknown) and known.until_s <= self._now_s()):
                 self._schemas.move_to_end(name)
                 return known
-            if self._silent is not None and self._silent.until_s > self._now_s():
-                return self._silent
+            if self._outage is not None and self._outage.until_s > self._now_s():
+                return self._outage
         loaded = self._load(name)
         with self._guard:
-            if loaded is not self._silent:
+            if loaded is not self._outage:
                 self._schemas[name] = loaded
                 self._schemas.move_to_end(name)
                 if len(self._schemas) > SCHEMAS_MAX:
@@ -118,30 +116,26 @@ class Decoder:
         return loaded
 
     def _load(self, name: int | str) -> Schema | _Unknown:
-        from moldau.registry.formats import parse
-
         try:
             found = self._client.schema(name) if isinstance(name, int) else self._client.schema_by_guid(name)
             schema = parse(found.kind, found.text, resolved(self._client, found), strict=False)
         except RegistryUnreachable as error:
             with self._guard:
-                if self._silent is None:  # said once, until it answers again
+                if self._outage is None:  # log once per outage
                     logger.warning("records are shown without their schemas: %s", error)
-                self._silent = _Unknown(str(error), self._now_s() + RETRY_S)
-                return self._silent
+                self._outage = _Unknown(str(error), self._now_s() + RETRY_S)
+                return self._outage
         except RegistryRefused as error:
             return _Unknown(f"schema {name}: {error}", self._now_s() + UNKNOWN_S)
         except (ValueError, MoldauError) as error:
             return _Unknown(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
         with self._guard:
-            self._silent = None
+            self._outage = None
         return schema
 
 
 def resolved(client: RegistryClient, schema: Registered) -> list[Named]:
-    """The schemas that `schema` refers to, and theirs before them. Raises what the client raises."""
-    from moldau.registry.formats import Named, SchemaError
-
+    """All schemas that `schema` references, dependencies first. Raises what the client raises."""
     found: dict[str, Named] = {}
     asked: set[Reference] = set()
 
@@ -152,7 +146,7 @@ def resolved(client: RegistryClient, schema: Registered) -> list[Named]:
             if len(asked) >= REFERENCES_MAX:
                 raise SchemaError(f"it needs more than {REFERENCES_MAX} other schemas")
             asked.add(each)
-            # One that was deleted softly still describes what was written with it.
+            # A soft-deleted version still describes the data written with it.
             other = client.version(each.subject, each.version, deleted=True)
             follow(other.references)
             found.setdefault(each.name, Named(each.name, other.text))

@@ -1,7 +1,4 @@
-"""What a registry refuses, with the numbers of Confluent's REST API: clients decide by them what to do next.
-
-The first three digits are the HTTP status.
-"""
+"""The error codes of Confluent's REST API, on which clients depend. The first three digits are the HTTP status."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ HIDDEN_REASONS = "the reasons are not shown, because an earlier version refers t
 
 
 class Refusal(MoldauError):
-    """A request that is answered with `{"error_code", "message"}`."""
+    """Becomes the error response `{"error_code", "message"}`."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
@@ -99,7 +96,7 @@ def not_permitted(why: str) -> Refusal:
 class Referenced(Refusal):
     """A version cannot be deleted. `users`: subject and id of the schemas that refer to it.
 
-    The message has the ids of those in the subjects `readable`, or of all.
+    If `readable` is given, the message shows only the ids in those subjects.
     """
 
     def __init__(

@@ -1,9 +1,9 @@
-"""Why two schemas do not fit, in the form in which registries say it, and for people.
+"""Incompatibility messages in the format of Confluent's registry, and their conversion to plain lines.
 
     {errorType:'TYPE_MISMATCH', description:'...', additionalInfo:'...'}, {oldSchemaVersion: 1}, {oldSchema: '...'},
     {validateFields: 'false', compatibility: 'BACKWARD'}
 
-It looks like JSON and is none. Scripts and consoles look for `errorType` and `description`.
+The format resembles JSON but is not. Scripts and consoles look for `errorType` and `description`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ OLD_SCHEMA_MAX = 10_000  # characters of it in a message
 
 
 def told(kind: str, reason: str, *, reader: str, writer: str) -> str:
-    """A reason that a schema gives (`KIND at PATH: why`). `reader` and `writer`: which of the two is old, which new."""
+    """Format a schema's reason (`KIND at PATH: why`). `reader` and `writer` are each "old" or "new"."""
     found = _TOLD.fullmatch(reason)
     error_type, path, why = found.group("kind", "path", "why") if found else ("INCOMPATIBLE", "", reason)
     why = why.replace("this schema", f"the {reader} schema").replace("the other schema", f"the {writer} schema")
@@ -46,7 +46,7 @@ def settings(level: str, *, validates_fields: bool) -> str:
 
 
 def readable(messages: Sequence[str]) -> list[str]:
-    """What a registry says, for people: a line for each difference. Words in another form stay as they are."""
+    """One plain line per difference. Messages in another format are returned unchanged."""
     text = "\n".join(messages)
     found = [f"{each['kind']}: {each['why']}" for each in _DIFFERENCE.finditer(text)]
     if not found:

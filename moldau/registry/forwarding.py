@@ -1,4 +1,4 @@
-"""Requests sent on to the registry that leads, as they came. Never here: who leads."""
+"""Forwards write requests unchanged to the leader."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from moldau.registry.client import RegistryClient, RegistryNotListening, Registr
 from moldau.registry.errors import not_forwarded
 from moldau.worker.http import Reply, Request
 
-FORWARDED = "X-Moldau-Forwarded"  # the leader does not send it on again
-OFFSET = "X-Moldau-Offset"  # up to where the topic holds what was answered
+FORWARDED = "X-Moldau-Forwarded"  # such a request is not forwarded again
+OFFSET = "X-Moldau-Offset"  # the offset in the schemas topic at which the write is visible
 NOT_LEADING = "X-Moldau-Not-Leading"
 PASSED = ("Authorization", "Accept", "Content-Type", "Confluent-Accept-Unknown-Properties")
 TIMEOUT_S = 30.0
 
 
 class Forwarder:
-    """For threads. `ca_file`: the authority of registries with https."""
+    """Thread-safe. `ca_file`: the CA certificate of registries that use https."""
 
     def __init__(self, ca_file: str | None = None) -> None:
         self._ca_file = ca_file
@@ -25,9 +25,9 @@ class Forwarder:
         self._guard = threading.Lock()
 
     def forward(self, address: str, request: Request) -> tuple[Reply, int] | None:
-        """The leader's answer, and the offset from which on it can be seen in the topic. Raises Refusal.
+        """The leader's response, and the offset at which the write is visible. Raises Refusal.
 
-        None where nothing was done: nobody listens there, or it does not lead any more.
+        None if nothing was executed: the connection failed, or that registry is no longer the leader.
         """
         headers = {name: request.headers[name] for name in PASSED if name in request.headers}
         headers[FORWARDED] = "true"
@@ -36,7 +36,7 @@ class Forwarder:
         except RegistryNotListening:
             return None
         except RegistryUnreachable as error:
-            raise not_forwarded(f"The leader could not be asked; ask again: {error}") from None
+            raise not_forwarded(f"Forwarding to the leader failed; retry the request: {error}") from None
         if NOT_LEADING in answer.headers:
             return None
         offset = answer.headers.get(OFFSET, "")

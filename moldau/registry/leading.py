@@ -1,9 +1,9 @@
-"""Which of the registries writes: the member of a consumer group that holds the partition of the topic.
+"""Leader election: the registry to which a consumer group assigns the schemas partition is the only writer.
 
-It takes office in this order: its transactional id fences the last leader, it reads the topic to the end, and its first
-record says where it can be reached. Only then does it decide requests. The others send theirs to that address.
+A new leader fences the previous one with their shared transactional id, reads the topic to the end, and writes its
+address. Only then does it decide requests. The other registries forward writes to that address.
 
-While a registry of Confluent's works on the topic nobody takes office, and who is in office does not write.
+While Confluent's registry is active on the topic, none becomes leader and the current leader does not write.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ logger = logging.getLogger("moldau.registry")
 
 SESSION_MS = 10_000  # how long after a crash another registry leads
 POLL_S = 0.2
-OTHERS_S = 1.0  # for this long an answer about Confluent's registry holds
+CONFLUENT_CHECK_S = 1.0  # how long the check for Confluent's registry is cached
 RETRY_S, RETRY_LONGEST_S = 0.2, 5.0
-READ_S = 120.0  # for the topic, at the start of an office
+READ_S = 120.0  # for a new leader to read the topic
 
 
 class NotLeading(MoldauError):
@@ -52,11 +52,11 @@ class Leadership:
         self._connection = connection
         self._topic = topic
         self.group = group
-        self._others = ConfluentGroup(connection)
-        self._others_until_s = 0.0
+        self._confluent = ConfluentGroup(connection)
+        self._confluent_checked_until_s = 0.0
         self._writing = threading.Lock()
         self._writer: Writer | None = None
-        self._is_chosen = False
+        self._is_assigned = False
         self._stops = threading.Event()
         self._backoff = Backoff(RETRY_S, RETRY_LONGEST_S)
         self._retry_at_s = 0.0
@@ -74,39 +74,39 @@ class Leadership:
         self._stops.set()
         if self._thread.is_alive():
             self._thread.join()
-        self._others.close()
+        self._confluent.close()
 
     def write(self, decide: Callable[[View], Decision]) -> Any:
-        """Decide a request and write what follows from it; its answer.
+        """Decide a request, write its records and return its response.
 
-        Raises NotLeading, and Refusal: also where it is not known whether the records were written.
+        Raises NotLeading, or Refusal, also if it is unknown whether the records were written.
         """
         with self._writing:
             leader = self._topic.view.state.leader
-            if self._writer is not None or self._is_chosen or not leader:
-                self._check_others()  # which may be why nobody leads
+            if self._writer is not None or self._is_assigned or not leader:
+                self._check_confluent()  # which may be why nobody leads
             writer = self._writer
             if writer is None:
                 raise NotLeading("" if leader == self.address else leader)
             try:
-                return self._decided(writer, decide)
+                return self._decide_and_store(writer, decide)
             except NotWritten as error:
                 self._resign(str(error))
-                if not self._is_chosen:
+                if not self._is_assigned:
                     raise _not_stored(error) from None
-            return self._decided_anew(decide)
+            return self._retry_write(decide)
 
-    def _decided_anew(self, decide: Callable[[View], Decision]) -> Any:
-        """Once more, after nothing was written: a cluster forgets transactional ids that were idle for a week."""
+    def _retry_write(self, decide: Callable[[View], Decision]) -> Any:
+        """Retry with a new producer after nothing was written: transactional ids expire after an idle week."""
         try:
-            return self._decided(self._take_office(), decide)
+            return self._decide_and_store(self._become_leader(), decide)
         except Refusal:
             raise
         except (KafkaException, MoldauError) as error:
             self._resign(_text(error))
             raise _not_stored(error) from None
 
-    def _decided(self, writer: Writer, decide: Callable[[View], Decision]) -> Any:
+    def _decide_and_store(self, writer: Writer, decide: Callable[[View], Decision]) -> Any:
         """Raises NotWritten, Refusal."""
         decision = decide(self._topic.view)
         if decision.records:
@@ -116,33 +116,33 @@ class Leadership:
     def _store(self, writer: Writer, decision: Decision) -> None:
         records = decision.records
         if any(each.value is None for each in records):
-            # The largest id may go with them, and is not to be given away again.
+            # A tombstone may remove the largest id, which must never be reused.
             records = [*records, term(self._topic.view.state, self.address)]
         try:
             last = writer.write(records)
         except Uncertain as error:
             self._resign(str(error))
-            raise errors.timed_out(f"It is not known whether it was stored; ask again: {error}") from None
+            raise errors.timed_out(f"It is unknown whether the change was stored; retry the request: {error}") from None
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
-            # Nothing may be decided against a state that lacks it.
-            self._resign("what was written cannot be read")
-            raise errors.timed_out("It was stored, and cannot be read yet; ask again")
+            # No request may be decided against a state that lacks this write.
+            self._resign("the written records could not be read back")
+            raise errors.timed_out("The change was stored but is not readable yet; retry the request")
 
     def _resign(self, why: str) -> None:
         logger.warning("no longer leading: %s", why)
         self._writer = None
 
-    def _check_others(self) -> None:
-        """Raises Refusal while a registry of Confluent's may write too."""
+    def _check_confluent(self) -> None:
+        """Raises Refusal while Confluent's registry may write too."""
         now_s = time.monotonic()
-        if now_s >= self._others_until_s:
+        if now_s >= self._confluent_checked_until_s:
             try:
-                at_work = self._others.is_at_work()
+                at_work = self._confluent.is_at_work()
             except MoldauError as error:
                 raise errors.not_stored(f"Nothing can be written now: {error}") from None
-            self._others_until_s = now_s + OTHERS_S
+            self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S
             self._set_read_only(
-                f"a registry of Confluent's works on topic {self._topic.name} (group {self._others.name})"
+                f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
                 if at_work
                 else ""
             )
@@ -167,15 +167,15 @@ class Leadership:
                 consumer = self._join()
                 while not self._stops.is_set():
                     consumer.poll(POLL_S)
-                    self._look()
+                    self._lead_if_assigned()
             except (KafkaException, MoldauError) as error:
-                logger.warning("the group %s cannot be joined: %s", self.group, _text(error))
+                logger.warning("cannot join group %s: %s", self.group, _text(error))
                 self._stops.wait(self._backoff.failed())
             except Exception:
-                logger.exception("the group %s is joined again", self.group)
+                logger.exception("unexpected error; rejoining group %s", self.group)
                 self._stops.wait(self._backoff.failed())
             finally:
-                self._lost()
+                self._revoked()
                 if consumer is not None:
                     consumer.close()
 
@@ -193,38 +193,40 @@ class Leadership:
             consumer.assign(partitions)
             if partitions:
                 consumer.pause(partitions)  # the records are read elsewhere
-            self._is_chosen = bool(partitions)
+            self._is_assigned = bool(partitions)
 
         consumer.subscribe(
-            [self._topic.name], on_assign=assigned, on_revoke=lambda *_: self._lost(), on_lost=lambda *_: self._lost()
+            [self._topic.name],
+            on_assign=assigned,
+            on_revoke=lambda *_: self._revoked(),
+            on_lost=lambda *_: self._revoked(),
         )
         return consumer
 
-    def _lost(self) -> None:
-        self._is_chosen = False
+    def _revoked(self) -> None:
+        self._is_assigned = False
         if self._writer is not None:
             with self._writing:
-                self._resign("it ends" if self._stops.is_set() else "the group gave the topic to another registry")
+                self._resign("shutting down" if self._stops.is_set() else "the partition was reassigned")
 
-    def _look(self) -> None:
-        """Take office if it is this one's turn."""
+    def _lead_if_assigned(self) -> None:
         now_s = time.monotonic()
-        if self._writer is not None or not self._is_chosen or now_s < self._retry_at_s:
+        if self._writer is not None or not self._is_assigned or now_s < self._retry_at_s:
             return
         with self._writing:
             if self._writer is not None:  # a request was faster
                 return
             try:
-                self._check_others()
-                self._take_office()
+                self._check_confluent()
+                self._become_leader()
                 self._backoff.succeeded()
             except Refusal:
-                self._retry_at_s = now_s + OTHERS_S  # `read_only` says why
+                self._retry_at_s = now_s + CONFLUENT_CHECK_S  # `read_only` says why
             except (KafkaException, MoldauError) as error:
                 logger.warning("cannot lead yet: %s", _text(error))
                 self._retry_at_s = time.monotonic() + self._backoff.failed()
 
-    def _take_office(self) -> Writer:
+    def _become_leader(self) -> Writer:
         writer = Writer(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
         read_to_end(self._topic, READ_S)
         last = writer.write([term(self._topic.view.state, self.address)])
@@ -236,7 +238,7 @@ class Leadership:
 
 
 def _not_stored(error: BaseException) -> Refusal:
-    return errors.not_stored(f"The schema topic did not take it: {_text(error)}")
+    return errors.not_stored(f"Writing to the schemas topic failed: {_text(error)}")
 
 
 def _text(error: BaseException) -> str:

@@ -1,4 +1,4 @@
-"""Whether Confluent's own registry is at work on the same topic: its members form a group of the protocol type `sr`."""
+"""Detects whether Confluent's registry is active: its instances form a group with the protocol type `sr`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ GROUP = "schema-registry"
 PROTOCOL_TYPE = "sr"
 RETRY_S = 0.1
 
-# The group's coordinator is another broker, or does not know yet that it is it.
+# The coordinator has moved or is not ready.
 _MOVED = (
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -24,7 +24,7 @@ _MOVED = (
 
 
 class ConfluentGroup:
-    """The group of Confluent's registries, asked for over a connection that is kept. For one thread at a time."""
+    """The group of Confluent's registries, described over a persistent connection. Not thread-safe."""
 
     def __init__(self, connection: Connection, name: str = GROUP) -> None:
         self.name = name

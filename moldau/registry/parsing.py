@@ -1,4 +1,4 @@
-"""Schemas made of texts, with those that they refer to from the registry's state. They are kept for the next time."""
+"""Parses schemas, resolves their references against the registry's state, and caches the results."""
 
 from __future__ import annotations
 
@@ -9,18 +9,19 @@ from collections.abc import Sequence
 from moldau.registry import subjects
 from moldau.registry.client import Reference
 from moldau.registry.errors import invalid_schema
-from moldau.registry.formats import KINDS, Named, Schema, SchemaError, parse
+from moldau.registry.formats import KINDS, Named, Schema, parse
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.state import State, Version
 
 KEPT_MAX = 1000
-DEPTH_MAX = 100  # of references of references
+DEPTH_MAX = 100  # of transitive references
 REFERENCES_MAX = 1000
 
 _Key = tuple[str, str, tuple[Named, ...], bool]
 
 
 class Parser:
-    """For threads."""
+    """Thread-safe."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -30,9 +31,9 @@ class Parser:
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[Reference] = (), *, strict: bool = True
     ) -> Schema:
-        """A schema as `subject` has it or shall have it. `strict`: see `formats`. Raises Refusal."""
+        """References are resolved in the context of `subject`. `strict`: see `formats.parse`. Raises Refusal."""
         if kind not in KINDS:
-            raise invalid_schema(f"{kind!r} is none of the schema types AVRO, JSON and PROTOBUF")
+            raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         key = kind, text, tuple(self._resolved(subject, references)), strict
         with self._guard:
             kept = self._kept.get(key)
@@ -52,24 +53,24 @@ class Parser:
         return schema
 
     def of(self, version: Version) -> Schema:
-        """The schema of a version that is there."""
+        """The schema of a stored version."""
         return self.parse(version.subject, version.kind, version.text, version.references, strict=False)
 
     def referred(self, subject: str, reference: Reference, *, deleted: bool = True) -> Version:
-        """The version that a reference means; its number may be -1 for the latest. Raises Refusal.
+        """The version that a reference points to; -1 means the latest. Raises Refusal.
 
-        `deleted`: also one that is deleted softly, which what is there already may need.
+        `deleted` includes soft-deleted versions, which stored schemas may still need.
         """
         name = subjects.within(reference.subject, subject)
         state = self._state
         found = state.latest(name) if reference.version == -1 else state.version(name, reference.version)
         if found is None or (found.is_deleted and not deleted):
             number = "latest" if reference.version == -1 else reference.version
-            raise invalid_schema(f"it refers to version {number} of subject '{name}', which is not there")
+            raise invalid_schema(f"it refers to version {number} of subject '{name}', which does not exist")
         return found
 
     def _resolved(self, subject: str, references: Sequence[Reference]) -> list[Named]:
-        """Everything that is referred to, what others need before them."""
+        """All referenced schemas, dependencies first."""
         found: dict[str, Named] = {}
         seen: set[tuple[str, str, int]] = set()
 

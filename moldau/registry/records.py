@@ -9,11 +9,11 @@
     {"keytype":"CONTEXT","tenant":"default","context":".lab","magic":0}     {"tenant":"default","context":".lab"}
     {"keytype":"NOOP","magic":0}
 
-Settings that hold for all have no subject; some versions write it as null. The topic is compacted by the keys' bytes:
-whoever changes a setting has to use the key that stands there. What is no such record is left alone.
+Global settings have no subject; some versions write it as null. The topic is compacted by key bytes, so a change must
+reuse the exact key that is in the topic. Unknown records are ignored.
 
-Confluent's registry does not read the value of NOOP. Ours keeps there who leads, and the largest id that was ever
-given away in each context, since the record that had it may have been deleted.
+Confluent's registry ignores the value of NOOP. Ours stores there the leader's address and the largest id ever assigned
+in each context, since the record with that id may have been deleted.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Kind(StrEnum):
 
 
 class Key(NamedTuple):
-    """What a key means. `name`: a subject, or a context; None for what holds for all."""
+    """A parsed record key. `name`: a subject or a context; None for a global setting."""
 
     kind: Kind
     name: str | None = None
@@ -59,7 +59,7 @@ class Key(NamedTuple):
 
 
 class Record(NamedTuple):
-    """A record to write. `value` None deletes what has the key."""
+    """A record to write. A `value` of None is a tombstone."""
 
     key: bytes
     value: bytes | None
@@ -71,7 +71,7 @@ def encode(fields: Mapping[str, Any]) -> bytes:
 
 
 def parse_key(data: bytes | None) -> Key | None:
-    """None for what we do not know."""
+    """None for an unknown key."""
     fields = parse_value(data)
     try:
         kind = Kind(fields["keytype"])
@@ -91,7 +91,7 @@ def parse_key(data: bytes | None) -> Key | None:
 
 
 def parse_value(data: bytes | None) -> dict[str, Any]:
-    """The fields of a value; none where it is no object."""
+    """The fields of a value; empty if it is not a JSON object."""
     try:
         found = msgspec.json.decode(data or b"")
     except (msgspec.DecodeError, RecursionError):

@@ -1,4 +1,4 @@
-"""A registry put together: the topic, the leadership and the REST API, from start to end."""
+"""The registry as a whole: starts and stops the topic reader, the leader election and the REST API."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from moldau.registry.api import RestApi
 from moldau.registry.leading import Leadership
 from moldau.registry.topic import SchemasTopic, make_topic, read_to_end
 from moldau.worker.certificate import Certificate
-from moldau.worker.http import JSON_DEPTH_MAX, HttpListener
+from moldau.worker.http import JSON_DEPTH_MAX
+from moldau.worker.http_server import HttpListener
 
 TOPIC = "_schemas"
 GROUP = "moldau-registry"
@@ -27,9 +28,9 @@ START_S = 120.0  # for the topic to be read
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """`address`: the URL by which other registries reach this one; "" makes one from the listener.
+    """`address`: the URL by which other registries reach this one; "" derives it from the listener.
 
-    `names`: host names by which clients call it, where it asks for no login. `certificate`: a PEM file with a key and
+    `names`: accepted host names, if it requires no login. `certificate`: a PEM file with a key and
     its certificates, or a directory with tls.key and tls.crt, for https.
     """
 
@@ -44,7 +45,7 @@ class Settings:
 
 
 class Registry:
-    """Serves from `start` to `close`. Raises OSError where it cannot listen, ConfigError for another kind of topic."""
+    """Serves from `start` to `close`. Raises OSError if it cannot listen, ConfigError for an unsuitable topic."""
 
     def __init__(self, connection: Connection, settings: Settings) -> None:
         self.asks_for_login = connection.settings.get("security.protocol", "").lower().startswith("sasl")
@@ -93,7 +94,7 @@ class Registry:
         return self._leadership.read_only
 
     def start(self) -> None:
-        """Returns once everything in the topic can be asked for. Raises Unreachable, KafkaError."""
+        """Returns once the topic has been read to its end. Raises Unreachable, KafkaError."""
         self._topic.start()
         read_to_end(self._topic, START_S)
         self._listener.start()

@@ -1,6 +1,6 @@
-"""What a registry knows: the records of `_schemas`, replayed in their order. Only `replay` changes it.
+"""The registry's in-memory state: the records of `_schemas`, replayed in order. Only `replay` changes it.
 
-One thread replays while others read: what they get does not change. Never here: what may be written (`deciding`).
+One thread replays while others read; the values that readers get never change.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DIGEST_BYTES = 16
 
 @dataclass(frozen=True)
 class Version:
-    """A version of a subject. `fields` are its record's, also those that we do not know."""
+    """A version of a subject. `fields` are its record's, including unknown ones."""
 
     subject: str
     version: int
@@ -81,12 +81,10 @@ def digest_of(text: str, references: tuple[Reference, ...], metadata: Any, rule_
 
 
 class State:
-    """See the module."""
-
     def __init__(self) -> None:
-        self.leader = ""  # the address of the registry that wrote last that it leads
+        self.leader = ""  # the address in the latest leader record
         self._subjects: dict[str, dict[int, Version]] = {}
-        # Of a context. Changed in place: thousands of subjects may have the schema "string". Readers take a copy.
+        # By context and id. Changed in place: thousands of subjects may have the schema "string". Readers take a copy.
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], Version]] = {}
         self._by_digest: dict[tuple[str, str, bytes], int] = {}  # context, kind, digest
         self._settings: dict[Key, dict[str, Any]] = {}
@@ -95,7 +93,7 @@ class State:
         self._largest: dict[str, int] = {}
 
     def replay(self, key: bytes | None, value: bytes | None, stored_at_ms: int = 0) -> None:
-        """Take in a record of the topic."""
+        """Apply one record of the topic."""
         found = parse_key(key)
         if found is None or key is None:
             return
@@ -132,7 +130,7 @@ class State:
         try:
             version = _version(key, fields, stored_at_ms)
         except (KeyError, TypeError, ValueError, AttributeError) as error:
-            logger.warning("version %s of subject %r in the topic is passed over: %r", key.version, key.name, error)
+            logger.warning("skipping the invalid record of version %s of subject %r: %r", key.version, key.name, error)
             return
         self._remove(*version.place)
         self._put(version)
@@ -182,10 +180,10 @@ class State:
                     if version.is_deleted:
                         self._remove(*version.place)
 
-    # What is there
+    # Queries
 
     def subjects(self, prefix: str = ANY_CONTEXT, *, deleted: bool = False) -> list[str]:
-        """In order; `deleted` adds those of which all versions are deleted."""
+        """Sorted. `deleted` includes subjects whose versions are all soft-deleted."""
         return sorted(
             name
             for name, versions in list(self._subjects.items())
@@ -197,12 +195,12 @@ class State:
         return any(_in_scope(name, scope) for name in self.subjects())
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
-        """In order."""
+        """Oldest first."""
         found = self._subjects.get(subject, {})
         return [found[number] for number in sorted(found) if deleted or not found[number].is_deleted]
 
     def version(self, subject: str, number: int) -> Version | None:
-        """Also one that is deleted."""
+        """Includes soft-deleted versions."""
         return self._subjects.get(subject, {}).get(number)
 
     def latest(self, subject: str) -> Version | None:
@@ -239,7 +237,7 @@ class State:
         return context == DEFAULT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
-        """The largest id that was ever given away."""
+        """The largest id ever assigned."""
         return self._largest.get(context, 0)
 
     def largest_ids(self) -> dict[str, int]:
@@ -248,11 +246,11 @@ class State:
     # Settings
 
     def setting(self, kind: Kind, scope: str | None) -> dict[str, Any] | None:
-        """What was set for a subject, a context, or (None) all."""
+        """The explicit setting of a subject or a context, or (None) the global one."""
         return self._settings.get(Key(kind, scope))
 
     def setting_in_force(self, kind: Kind, subject: str | None) -> dict[str, Any]:
-        """What holds for a subject. What its own setting leaves open is that of its context, or that of all."""
+        """The effective setting: a subject inherits each field from its context, then from the global setting."""
         context = DEFAULT if subject is None else context_of(subject)
         above = None if context == DEFAULT else str(Subject(context, ""))
         found: dict[str, Any] = {}
@@ -261,12 +259,12 @@ class State:
         return found
 
     def meant(self, subject: str) -> str:
-        """The subject that a name stands for, which may be an alias."""
+        """The target of an alias; any other name is returned unchanged."""
         alias = (self.setting(Kind.CONFIG, subject) or {}).get("alias")
         return subjects.within(alias, subject) if isinstance(alias, str) and alias else subject
 
     def aliases(self) -> dict[str, list[str]]:
-        """Subjects that have other names, with these."""
+        """The aliases of each subject that has any."""
         found: dict[str, list[str]] = {}
         for key in sorted(key for key in list(self._settings) if key.kind is Kind.CONFIG and key.name):
             name = key.name or ""
@@ -280,18 +278,18 @@ class State:
         return sorted(name for name in names if subjects.parse(name).name and context_of(name) == context)
 
     def level(self, subject: str | None) -> str:
-        """The compatibility level in force."""
+        """The effective compatibility level."""
         return str(self.setting_in_force(Kind.CONFIG, subject).get("compatibilityLevel") or DEFAULT_LEVEL)
 
     def mode(self, subject: str | None) -> str:
-        """The mode in force. READONLY_OVERRIDE for all is stronger than what a subject has."""
+        """The effective mode. A global READONLY_OVERRIDE overrides the subject's own."""
         for_all = str((self.setting(Kind.MODE, None) or {}).get("mode") or DEFAULT_MODE)
         if for_all == "READONLY_OVERRIDE":
             return for_all
         return str(self.setting_in_force(Kind.MODE, subject).get("mode") or DEFAULT_MODE)
 
     def keys(self, key: Key) -> tuple[bytes, ...]:
-        """The bytes that stand in the topic for a setting or a version; the last one is in force."""
+        """All encodings of a key that occur in the topic; the last one is current."""
         return self._keys.get(key) or (key.encode(),)
 
 

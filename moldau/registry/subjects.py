@@ -1,6 +1,6 @@
 """Names of subjects: a context and a name, written `:.context:name`. The default context `.` is left out.
 
-Each context has ids of its own. `:.context:` alone stands for the context, where levels and modes are set.
+Each context has its own schema ids. `:.context:` alone names the context, for setting its level and mode.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 DEFAULT = "."
-EVERYWHERE = ".__GLOBAL"  # its level and mode hold where no context has one
+EVERYWHERE = ".__GLOBAL"  # its level and mode are the defaults of all contexts
 ANY_CONTEXT = ":*:"
 LONGEST = 16_384  # characters
 
@@ -22,7 +22,7 @@ class Subject(NamedTuple):
 
     @property
     def topic(self) -> str:
-        """The topic whose rights count for this subject: T for `T-key` and `T-value`, else the topic of its name."""
+        """The topic whose ACLs apply: T for `T-key` and `T-value`, else the subject's name."""
         for end in ("-key", "-value"):
             if self.name.endswith(end) and self.name != end:
                 return self.name.removesuffix(end)
@@ -37,17 +37,12 @@ def parse(text: str) -> Subject:
     return Subject(DEFAULT, text)
 
 
-def normalized(text: str) -> str:
-    """`:.:name` is `name`."""
-    return str(parse(text))
-
-
 def context_of(text: str) -> str:
     return parse(text).context
 
 
 def within(text: str, parent: str) -> str:
-    """A subject as another one names it: without a context it is in that of `parent`."""
+    """Qualify a name used by the subject `parent`: without a context, it is in that of `parent`."""
     found = parse(text)
     if found.context == DEFAULT and not text.startswith(":.:"):
         return str(Subject(context_of(parent), found.name))

@@ -1,7 +1,4 @@
-"""The topic `_schemas`: made if it is missing, read from its beginning into a State, and on as records come.
-
-Every registry reads it, on a thread of its own. Never here: writing (`writing`), and what records mean (`state`).
-"""
+"""The topic `_schemas`: created if missing, and replayed continuously into the state by a background thread."""
 
 from __future__ import annotations
 
@@ -20,18 +17,18 @@ from moldau.registry.state import State
 logger = logging.getLogger("moldau.registry")
 
 RETRY_S = 1.0
-MAX_WAIT_MS = 1000  # for records that come; how long a stop may take
+MAX_WAIT_MS = 1000  # of a fetch; also how long a stop may take
 
 
 class View(NamedTuple):
-    """What the topic held when somebody looked. Made anew when the topic is read anew."""
+    """The state and its parser. Both are replaced when the topic is read again from the beginning."""
 
     state: State
     parser: Parser
 
 
 def make_topic(connection: Connection, name: str) -> None:
-    """See that the topic is there, compacted, with one partition. Raises ConfigError, KafkaException, Unreachable."""
+    """Ensure that the topic exists, compacted, with one partition. Raises ConfigError, KafkaException, Unreachable."""
     from confluent_kafka import KafkaException
 
     from moldau.client.admin import Cluster
@@ -53,7 +50,7 @@ def make_topic(connection: Connection, name: str) -> None:
     if policy != "compact":
         raise ConfigError(
             f"topic {name} has cleanup.policy={policy}, with which schemas would be lost: "
-            f"`moldau topic alter {name} --set cleanup.policy=compact` mends it"
+            f"`moldau topic alter {name} --set cleanup.policy=compact` fixes it"
         )
 
 
@@ -76,7 +73,7 @@ class SchemasTopic:
 
     @property
     def position(self) -> int:
-        """The offset up to which `view` holds everything; -1 until it does."""
+        """The offset up to which `view` is complete; -1 during the first read."""
         return self._position
 
     def start(self) -> None:
@@ -93,7 +90,7 @@ class SchemasTopic:
             return self._moved.wait_for(lambda: self._position >= position, timeout_s)
 
     def end(self) -> int:
-        """The offset behind the last record that is in the topic now. Raises Unreachable, KafkaError."""
+        """The topic's current end offset. Raises Unreachable, KafkaError."""
         key = self.name, 0
         with BulkReader(self._connection) as reader:
             return reader.offsets([key], LATEST, with_open=True)[key]
@@ -122,7 +119,7 @@ class SchemasTopic:
         self.problem = problem
 
     def _read(self) -> None:
-        """Until it fails, or a stop is asked for."""
+        """Runs until an error or `close`."""
         key = self.name, 0
         view = self._new_view()
         with BulkReader(self._connection, max_wait_ms=MAX_WAIT_MS) as reader:
@@ -138,7 +135,7 @@ class SchemasTopic:
                         view.state.replay(record.key, record.value, record.timestamp)
                     position = part.next_position
                 self._report(reader.problem)
-                position = max(position, reader.positions[key])  # behind what only marks the end of transactions
+                position = max(position, reader.positions[key])  # skip transaction markers
                 if position >= end or self._view is view:
                     self._show(view, position)
 
@@ -151,7 +148,7 @@ class SchemasTopic:
 
 
 def read_to_end(topic: SchemasTopic, timeout_s: float) -> None:
-    """Wait until everything is replayed that is in the topic now. Raises Unreachable, KafkaError."""
+    """Wait until the topic is replayed up to its current end. Raises Unreachable, KafkaError."""
     deadline = time.monotonic() + timeout_s
     end = topic.end()
     if not topic.wait_until(end, max(0.0, deadline - time.monotonic())):

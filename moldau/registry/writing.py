@@ -1,7 +1,6 @@
-"""Records of the leader, written to the topic in transactions: all of a request's or none.
+"""Writes the leader's records to the topic, one transaction per request.
 
-Every leader has the same transactional id, so that the next one fences it: what it writes later is refused by the
-broker. Never here: who leads (`leading`).
+All leaders use the same transactional id, so each new leader fences the previous one.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ LINGER_MS = 0
 
 
 class NotWritten(MoldauError):
-    """Nothing of it is in the topic."""
+    """None of the records was written."""
 
 
 class Uncertain(MoldauError):
-    """The writer is of no more use, and its last records may be in the topic or not."""
+    """The writer is unusable, and it is unknown whether its last records were written."""
 
 
 class Writer:
-    """The right to write, taken from whoever had it. Raises KafkaException. For one thread at a time."""
+    """Creating one fences the previous writer. Raises KafkaException. Not thread-safe."""
 
     def __init__(self, connection: Connection, topic: str, transactional_id: str) -> None:
         self._topic = topic
@@ -45,7 +44,7 @@ class Writer:
         self._producer.init_transactions(self._timeout_s)
 
     def write(self, records: Sequence[Record]) -> int:
-        """The offset of the last one. Raises NotWritten, Uncertain, Refusal for a record that is too large."""
+        """Returns the last record's offset. Raises NotWritten, Uncertain, Refusal for a record that is too large."""
         offsets: list[int] = []
         failures: list[KafkaError] = []
 
@@ -65,7 +64,7 @@ class Writer:
         return max(offsets)
 
     def _commit(self) -> None:
-        """The end of a transaction may be asked for again as long as only time ran out."""
+        """A commit that only timed out may be retried."""
         for _ in range(2):
             try:
                 self._producer.commit_transaction(self._timeout_s)

@@ -6,6 +6,7 @@ import errno
 import logging
 from collections.abc import Callable
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from moldau.client.config import Connection, split_address
 from moldau.client.wire_admin import classic_members
@@ -16,8 +17,10 @@ from moldau.streams.plan import Plan
 from moldau.streams.purging import Purging
 from moldau.streams.queries import counted, http_routes
 from moldau.streams.worker import Worker
-from moldau.worker.http import HttpListener
 from moldau.worker.stopping import Stopping, stopped_by_signals
+
+if TYPE_CHECKING:
+    from moldau.worker.http_server import HttpListener
 
 logger = logging.getLogger("moldau.streams")
 
@@ -55,6 +58,8 @@ def run(
 
 
 def _listener(app: str, worker: Worker, http: str | None) -> HttpListener:
+    from moldau.worker.http_server import HttpListener
+
     peers = Peers(lambda: classic_members(worker.connection, app), lambda: worker.member)
     routes = http_routes(lambda: worker.engine, counted(lambda: worker.engine, app), peers)
     host, port = split_address(http or HTTP_ADDRESS)

@@ -1,4 +1,1 @@
-"""What the processes of connect, streams and the event store share: stopping in order, back-off, metrics, HTTP.
-
-Never here: topics, records, or anything that only one of the products knows.
-"""
+"""Shared by Connect, streams, the event store and the registry: HTTP server, graceful shutdown, backoff, tracing."""

@@ -1,4 +1,4 @@
-"""How long to wait before the next try: twice as long each time, up to a bound, and never all at once."""
+"""Exponential backoff with jitter."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ _JITTER = Random()  # not the global generator: retries in the background must n
 
 
 class Backoff:
-    """The waits between the tries of one thing. `random` gives numbers from 0 to 1."""
+    """The delays between the retries of one operation. `random` returns numbers from 0 to 1."""
 
     def __init__(self, first_s: float, longest_s: float, random: Callable[[], float] = _JITTER.random) -> None:
         self._first_s = first_s
         self.longest_s = longest_s
         self._random = random
-        self.tries = 0  # that failed in a row
+        self.tries = 0  # consecutive failures
 
     def failed(self) -> float:
-        """Count a failure; the seconds to wait before the next try."""
-        # A power above that would only cost time to compute: the bound holds long before.
+        """Count a failure and return the seconds to wait before the retry."""
+        # The exponent is capped to keep the number small; `longest_s` is reached long before.
         wait_s: float = min(self.longest_s, self._first_s * 2 ** min(self.tries, 30))
         self.tries += 1
         return wait_s * (1 - _SPREAD + 2 * _SPREAD * self._random())

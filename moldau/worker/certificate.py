@@ -1,4 +1,4 @@
-"""What an HTTP listener proves itself with under TLS: a key and certificates, taken anew when their files change."""
+"""The TLS certificate of an HTTP server, reloaded when its files change."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ logger = logging.getLogger("moldau.worker")
 
 
 class Certificate:
-    """PEM: a file with both, or a directory with tls.key and tls.crt, as Kubernetes mounts them. Raises ConfigError."""
+    """A PEM file with key and certificate, or a directory with tls.key and tls.crt. Raises ConfigError."""
 
     def __init__(self, path: str, password: str = "") -> None:
         self._path = path
@@ -20,18 +20,18 @@ class Certificate:
         is_pair = Path(path).is_dir()
         self._chain = Path(path, "tls.crt") if is_pair else Path(path)
         self._key = Path(path, "tls.key") if is_pair else None
-        self._seen = self._marks()  # before they are read: what changes meanwhile is seen at the next look
+        self._seen = self._file_stamps()  # before reading, so that a concurrent change is noticed next time
         self._context = self._read()
 
     def context(self) -> ssl.SSLContext:
-        """For the next connection. What cannot be used changes nothing."""
-        marks = self._marks()
-        if marks != self._seen:
-            self._seen = marks
+        """The context for the next connection. If the changed files are invalid, the previous one is kept."""
+        stamps = self._file_stamps()
+        if stamps != self._seen:
+            self._seen = stamps
             try:
                 self._context = self._read()
             except ConfigError as error:
-                logger.error("%s; the one before stays", error)
+                logger.error("%s; the previous certificate stays in use", error)
             else:
                 logger.info("%s was renewed", self._path)
         return self._context
@@ -47,13 +47,13 @@ class Certificate:
             raise ConfigError(f"certificate {self._path}: {error.strerror}") from None
         return context
 
-    def _marks(self) -> list[tuple[int, int, int] | None]:
-        marks: list[tuple[int, int, int] | None] = []
+    def _file_stamps(self) -> list[tuple[int, int, int] | None]:
+        stamps: list[tuple[int, int, int] | None] = []
         for each in filter(None, (self._chain, self._key)):
             try:
                 found = each.stat()
             except OSError:
-                marks.append(None)
+                stamps.append(None)
             else:
-                marks.append((found.st_mtime_ns, found.st_ino, found.st_size))
-        return marks
+                stamps.append((found.st_mtime_ns, found.st_ino, found.st_size))
+        return stamps

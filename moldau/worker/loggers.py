@@ -1,6 +1,6 @@
-"""Levels of this process's loggers, asked for and changed over HTTP as Kafka Connect's.
+"""Log levels of this process, read and changed through Kafka Connect's `/admin/loggers` API.
 
-A level holds for a logger and all below it: `moldau.connect` for every connector, `root` for everything.
+A level applies to a logger and its descendants: `moldau.connect` for every connector, `root` for everything.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def levels() -> dict[str, Any]:
 
 
 def level(name: str) -> dict[str, Any]:
-    """The level that holds for a logger. Raises Refused where there is none of that name."""
+    """The effective level of a logger. Raises Refused if it does not exist."""
     logger = _loggers().get(name)
     if logger is None:
         raise Refused(404, f"Logger {name} not found.")
@@ -39,7 +39,7 @@ def level(name: str) -> dict[str, Any]:
 
 
 def set_level(name: str, level: str) -> list[str]:
-    """Set the level of a logger and of those below it; their names. Raises Refused."""
+    """Set the level of a logger and its descendants, and return their names. Raises Refused."""
     number = _LEVELS.get(level.upper())
     if number is None:
         raise Refused(404, f"invalid log level '{level}'.")

@@ -1,6 +1,6 @@
-"""An orderly stop: SIGTERM and Ctrl-C ask for it, and the work ends at its next safe moment.
+"""Graceful shutdown: SIGTERM or Ctrl-C requests it, and work ends at its next safe point.
 
-A second Ctrl-C ends the process at once, for whoever does not want to wait.
+A second Ctrl-C ends the process at once.
 """
 
 from __future__ import annotations
@@ -13,13 +13,12 @@ from types import FrameType
 
 
 class Stopping:
-    """Whether the process shall stop; shared by all its threads."""
+    """Whether shutdown was requested. Shared by all threads."""
 
     def __init__(self) -> None:
         self._asked = threading.Event()
 
     def ask(self) -> None:
-        """Let everything end at its next safe moment."""
         self._asked.set()
 
     @property
@@ -27,13 +26,13 @@ class Stopping:
         return self._asked.is_set()
 
     def wait(self, seconds: float) -> bool:
-        """Sleep, but not beyond the wish to stop; whether it came."""
+        """Sleep until the time is over or shutdown is requested. Returns whether it was requested."""
         return self._asked.wait(seconds)
 
 
 @contextmanager
 def stopped_by_signals(stopping: Stopping) -> Iterator[None]:
-    """SIGTERM and SIGINT ask `stopping` for a stop while this lasts. For the main thread."""
+    """Within this block, SIGTERM and SIGINT request shutdown. Main thread only."""
 
     def ask(number: int, _frame: FrameType | None) -> None:
         if stopping.asked and number == signal.SIGINT:

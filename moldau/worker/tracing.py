@@ -1,8 +1,7 @@
-"""Traces by OpenTelemetry: a span for each batch, handed on in the records' header `traceparent`.
+"""OpenTelemetry tracing: one span per batch, propagated in the record header `traceparent`.
 
-On where the environment names an exporter (`OTEL_EXPORTER_OTLP_ENDPOINT`, `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`, or
-`OTEL_TRACES_EXPORTER=console`), which needs the extra `otel`. Off, there is no tracer, and whoever has none does
-nothing.
+It is enabled if the environment names an exporter (`OTEL_EXPORTER_OTLP_ENDPOINT`, `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`
+or `OTEL_TRACES_EXPORTER=console`), and needs the `otel` extra. Otherwise the tracer is None.
 """
 
 from __future__ import annotations
@@ -13,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.extras import install_command
 
 HEADER = "traceparent"
 
@@ -23,11 +23,11 @@ _ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT
 
 
 class TracingMissing(MoldauError):
-    """Traces are asked for, and the packages are not installed."""
+    """Tracing is enabled, but its packages are not installed."""
 
 
 class Span:
-    """What is done with one batch. `traceparent` is for the records that come of it."""
+    """The processing of one batch. `traceparent` is the header value for its output records."""
 
     def __init__(self, span: Any) -> None:
         self._span = span
@@ -45,7 +45,7 @@ class Span:
 
 
 class Tracer:
-    """Starts spans. Made by `tracer_of`."""
+    """Starts spans."""
 
     def __init__(self, provider: Any) -> None:
         self._provider = provider
@@ -63,19 +63,19 @@ class Tracer:
         return Span(self._tracer.start_span(name, context=parent, links=links, attributes=named))
 
     def close(self) -> None:
-        """Send what was not sent yet."""
+        """Export the remaining spans."""
         self._provider.shutdown()
 
 
 def ambient_tracer() -> Tracer | None:
-    """For libraries: that of a program which has set up OpenTelemetry itself; None where it has not."""
+    """For libraries: the tracer of a program that has set up OpenTelemetry itself, else None."""
     trace = sys.modules.get("opentelemetry.trace")
     provider = None if trace is None else trace.get_tracer_provider()
     return None if trace is None or isinstance(provider, trace.ProxyTracerProvider) else Tracer(provider)
 
 
 def tracer_of(service: str, environment: Mapping[str, str] = os.environ) -> Tracer | None:
-    """None where nobody asked for traces. Raises TracingMissing."""
+    """The tracer that the environment configures, or None. Raises TracingMissing."""
     kind = environment.get("OTEL_TRACES_EXPORTER", "otlp")
     if environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or kind == "none":
         return None
@@ -94,7 +94,7 @@ def tracer_of(service: str, environment: Mapping[str, str] = os.environ) -> Trac
 
             exporter = OTLPSpanExporter()
     except ImportError as error:
-        raise TracingMissing(f"traces need {error.name}: pip install 'moldau[otel]'") from None
+        raise TracingMissing(f"traces need {error.name}: {install_command('otel')}") from None
     named = "OTEL_SERVICE_NAME" in environment or "service.name=" in environment.get("OTEL_RESOURCE_ATTRIBUTES", "")
     provider = TracerProvider(resource=Resource.create({} if named else {"service.name": service}))
     provider.add_span_processor(BatchSpanProcessor(exporter))
@@ -102,7 +102,7 @@ def tracer_of(service: str, environment: Mapping[str, str] = os.environ) -> Trac
 
 
 def _context(header: str | bytes | None) -> Any:
-    """The span that a `traceparent` names; None for what is none."""
+    """The span context in a `traceparent` header; None if the header is invalid."""
     from opentelemetry.trace import SpanContext, TraceFlags
 
     text = header.decode("ascii", "replace") if isinstance(header, bytes) else header or ""

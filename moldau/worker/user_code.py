@@ -14,7 +14,7 @@ _OURS = str(Path(__file__).parents[1])
 
 
 def blamed(error: BaseException) -> str:
-    """FILE, line N: ValueError: what is wrong. The place is the last one that is neither ours nor Python's import."""
+    """`FILE, line N: ValueError: message`, for the innermost frame outside Moldau and Python's import system."""
     place = ""
     if isinstance(error, SyntaxError) and error.filename:
         place = f"{error.filename}, line {error.lineno}: "
@@ -28,7 +28,7 @@ def blamed(error: BaseException) -> str:
 
 
 def sync_result(result: T, role: str) -> T:
-    """Return `result`. Raises TypeError if it is work that would never run."""
+    """Return `result`. Raises TypeError if it is a coroutine or async generator, which would never run."""
     if isinstance(result, CoroutineType | AsyncGeneratorType):
         if isinstance(result, CoroutineType):
             result.close()

@@ -15,7 +15,7 @@ from moldau.cli.format import as_json
 from moldau.cli.main import run
 from moldau.client import config
 from moldau.registry.client import RegistryClient
-from moldau.registry.formats import SchemaError
+from moldau.registry.formats.errors import SchemaError
 from tests.support.fake_client import FakeConnection, FakeMessage, FakeTopic, fake_connection
 from tests.support.registries import MemoryTopic
 from tests.support.registry_api import Api

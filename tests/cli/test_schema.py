@@ -15,7 +15,7 @@ from moldau.cli.main import run
 from moldau.cli.profiles import Profile, Profiles
 from moldau.registry.access import Open
 from moldau.registry.api import RestApi
-from moldau.worker.http import HttpListener
+from moldau.worker.http_server import HttpListener
 from tests.support.ports import refusing_port
 from tests.support.registries import MemoryLeader, MemoryTopic
 

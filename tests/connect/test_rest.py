@@ -13,7 +13,7 @@ import pytest
 
 from moldau.connect.rest import RestApi
 from moldau.connect.worker import Worker
-from moldau.worker.http import HttpListener
+from moldau.worker.http_server import HttpListener
 from tests.support.connect_rig import Rig, until
 
 Answer = tuple[int, Any]

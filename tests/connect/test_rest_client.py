@@ -6,7 +6,7 @@ import pytest
 
 from moldau.client.connect_rest import ConnectClient, ConnectRefused
 from moldau.connect.rest import RestApi
-from moldau.worker.http import HttpListener
+from moldau.worker.http_server import HttpListener
 from tests.support.connect_rig import Rig, until
 
 

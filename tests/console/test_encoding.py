@@ -9,7 +9,8 @@ import pytest
 from moldau.console.encoding import encode
 from moldau.console.failures import PageError
 from moldau.registry.client import Registered, RegistryClient
-from moldau.registry.formats import SchemaError, parse
+from moldau.registry.formats import parse
+from moldau.registry.formats.errors import SchemaError
 from tests.support.surroundings import ORDER
 
 

@@ -15,7 +15,8 @@ from moldau.console.services import credentials, registry, registry_client, visi
 from moldau.registry.client import RegistryRefused, RegistryUnreachable
 from moldau.security.acl import Operation
 from moldau.worker.certificate import Certificate
-from moldau.worker.http import HttpListener, Reply, route
+from moldau.worker.http import Reply, route
+from moldau.worker.http_server import HttpListener
 from tests.support.certificates import Site
 from tests.support.web import Web
 
@@ -48,7 +49,7 @@ def test_the_clusters_authority_is_trusted_for_the_registry(tmp_path: Path) -> N
     url = f"https://{listener.address}"
     with registry_client(url, {"ssl.ca.location": site.ca}) as client:
         assert client.subjects() == ["orders-value"]
-    with registry_client(url, {}) as client, pytest.raises(RegistryUnreachable, match="names the authority"):
+    with registry_client(url, {}) as client, pytest.raises(RegistryUnreachable, match="the CA certificate to trust"):
         client.subjects()
     listener.close()
 

@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
-from moldau.registry.formats import SchemaError
 from moldau.registry.formats.avro import AvroSchema
+from moldau.registry.formats.errors import SchemaError
 from tests.support import foreign
 from tests.support.avro_schemas import Endless, SchemaMaker, ValueMaker, changed
 

@@ -106,7 +106,7 @@ def test_answers_hold_for_some_seconds(guarded: Connection) -> None:
 def test_a_cluster_that_is_away(guarded: Connection) -> None:
     with refusing_port() as port:
         away = replace(guarded, bootstrap=f"127.0.0.1:{port}")
-        with pytest.raises(Refusal, match="The cluster does not say what you may do") as refused:
+        with pytest.raises(Refusal, match="Could not get your permissions from the cluster") as refused:
             BrokerAccess(away).caller(basic("bob", "b"))
     assert refused.value.code == 50001
 

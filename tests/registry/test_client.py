@@ -11,7 +11,8 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.registry.client import Reference, RegistryClient, RegistryRefused, RegistryUnreachable
-from moldau.worker.http import HttpListener, Reply, Request, route
+from moldau.worker.http import Reply, Request, route
+from moldau.worker.http_server import HttpListener
 from tests.support.ports import refusing_port
 
 
@@ -104,9 +105,9 @@ def test_refusals_carry_the_registrys_code(client: RegistryClient) -> None:
 
 
 def test_what_is_no_registry(client: RegistryClient) -> None:
-    with pytest.raises(RegistryUnreachable, match="is no schema registry"):
+    with pytest.raises(RegistryUnreachable, match="is not a schema registry"):
         client.ask("GET", "/contexts")
-    with refusing_port() as port, pytest.raises(RegistryUnreachable, match=f"answers at http://127.0.0.1:{port}: Conn"):
+    with refusing_port() as port, pytest.raises(RegistryUnreachable, match=f" at http://127.0.0.1:{port}: Conn"):
         RegistryClient(f"127.0.0.1:{port}").subjects()
 
 

@@ -6,7 +6,8 @@ import pytest
 
 from moldau.registry.errors import Refusal
 from moldau.registry.forwarding import FORWARDED, NOT_LEADING, OFFSET, Forwarder
-from moldau.worker.http import HttpListener, Reply, Request, route
+from moldau.worker.http import Reply, Request, route
+from moldau.worker.http_server import HttpListener
 from tests.support.ports import refusing_port
 
 HEADERS = {"Authorization": "Basic x", "Accept": "a/b", "Cookie": "c"}
@@ -60,7 +61,7 @@ def test_a_leader_that_breaks_off(monkeypatch: pytest.MonkeyPatch) -> None:
 
         thread = threading.Thread(target=answer)
         thread.start()
-        with pytest.raises(Refusal, match="The leader could not be asked") as refused:
+        with pytest.raises(Refusal, match="Forwarding to the leader failed") as refused:
             Forwarder().forward(f"http://127.0.0.1:{server.getsockname()[1]}", REQUEST)
         thread.join()
     assert refused.value.code == 50003

@@ -61,7 +61,7 @@ def test_read_only_while_confluents_registry_is_at_work(
     with joined_as(connection, "schema-registry", "sr"), member(connection, "guest", "http://guest") as guest:
         wait_until("it is read-only", lambda: guest.read_only != "")
         assert not guest.leads
-        with pytest.raises(Refusal, match="This registry is read-only: a registry of Confluent's works on topic guest"):
+        with pytest.raises(Refusal, match="This registry is read-only: Confluent's registry is active on topic guest"):
             register(guest, "a")
         assert any("read-only" in each.message for each in caplog.records)
     with member(connection, "guest", "http://guest") as guest:

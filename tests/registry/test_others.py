@@ -53,5 +53,5 @@ def test_a_connection_that_the_broker_closed_is_opened_again(connection: Connect
     group._brokers.__exit__(None, None, None)
     assert not group.is_at_work()
     group.close()
-    with pytest.raises(Unreachable):
-        ConfluentGroup(Connection(f"127.0.0.1:{refusing_port()}", {}, timeout_s=0.5)).is_at_work()
+    with refusing_port() as port, pytest.raises(Unreachable, match="refused"):
+        ConfluentGroup(Connection(f"127.0.0.1:{port}", {}, timeout_s=0.5)).is_at_work()

@@ -37,7 +37,7 @@ def test_references_that_cannot_be() -> None:
     put(topic, "a", record("A"))
     put(topic, "other", record("A", "int"))
     parser = Parser(topic.state)
-    with pytest.raises(Refusal, match="version latest of subject 'x', which is not there"):
+    with pytest.raises(Refusal, match="version latest of subject 'x', which does not exist"):
         parser.parse("c", "AVRO", record("C"), [Reference("A", "x", -1)])
     with pytest.raises(Refusal, match="two different schemas by the name 'A'"):
         parser.parse("c", "AVRO", record("C"), [Reference("A", "a", 1), Reference("A", "other", 1)])

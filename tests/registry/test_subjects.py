@@ -24,8 +24,8 @@ def test_parts(text: str, context: str, name: str) -> None:
 
 
 def test_the_default_context_is_left_out() -> None:
-    assert subjects.normalized(":.:orders") == "orders"
-    assert subjects.normalized(":.lab:orders") == ":.lab:orders"
+    assert str(subjects.parse(":.:orders")) == "orders"
+    assert str(subjects.parse(":.lab:orders")) == ":.lab:orders"
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,8 @@ import pytest
 from moldau.client.admin import Member
 from moldau.client.errors import Unreachable
 from moldau.streams.peers import Peers, Share, announced, reachable, share_path
-from moldau.worker.http import HttpListener, Refused, Request, route
+from moldau.worker.http import Refused, Request, route
+from moldau.worker.http_server import HttpListener
 
 TOPIC = "app-t-repartition"
 

@@ -15,7 +15,7 @@ import pytest
 
 from moldau.streams import App, TestDriver, count, max, sum, tumbling
 from moldau.streams.queries import counted, http_routes
-from moldau.worker.http import HttpListener
+from moldau.worker.http_server import HttpListener
 
 
 class View(msgspec.Struct):

@@ -10,7 +10,7 @@ from moldau.registry.access import Access, Open
 from moldau.registry.api import RestApi
 from moldau.registry.leading import Leadership
 from moldau.registry.topic import SchemasTopic
-from moldau.worker.http import HttpListener
+from moldau.worker.http_server import HttpListener
 from tests.support.registries import MemoryLeader, MemoryTopic
 
 

@@ -23,7 +23,7 @@ from moldau.registry.api import RestApi as RegistryApi
 from moldau.registry.client import RegistryClient
 from moldau.registry.leading import Leadership
 from moldau.registry.topic import SchemasTopic
-from moldau.worker.http import HttpListener
+from moldau.worker.http_server import HttpListener
 from tests.support.admin import make_topic
 from tests.support.connect_rig import QUICK, until
 from tests.support.ports import free_port

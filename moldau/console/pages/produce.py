@@ -21,7 +21,8 @@ from moldau.console.services import registry
 from moldau.console.topic_reading import one, whole
 from moldau.core.base.errors import MoldauError
 from moldau.registry.decoding import frame
-from moldau.registry.formats import SchemaError, exact_json
+from moldau.registry.formats import exact_json
+from moldau.registry.formats.errors import SchemaError
 
 FORMS = (
     (producing.TEXT, "Text or JSON"),

@@ -1,7 +1,6 @@
-"""Schemas as a registry knows them: Avro, JSON Schema and Protobuf behind one interface. Pure logic: text and bytes in,
-values out. Never here: subjects, versions, ids and who may see them.
+"""Avro, JSON Schema and Protobuf behind one interface. Pure logic that knows nothing of subjects, versions or ids.
 
-The formats are imported when they are first asked for; JSON Schema and Protobuf need `pip install 'moldau[schema]'`.
+Each format is imported on first use. JSON Schema and Protobuf need the `schema` extra.
 """
 
 from __future__ import annotations
@@ -10,25 +9,22 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple, Protocol
 
+from moldau.core.base.extras import install_command
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 
-__all__ = ["KINDS", "Named", "Schema", "SchemaError", "parse"]
-
 KINDS = ("AVRO", "JSON", "PROTOBUF")
-# Keys in decoded Protobuf messages for data that the schema does not describe.
-OPAQUE_BYTES, UNKNOWN_FIELDS = "@bytes", "@unknown_fields"
 
 
 class Named(NamedTuple):
-    """A text that a schema refers to, by the name it uses for it."""
+    """The text of a referenced schema, and the name by which it is referenced."""
 
     name: str
     text: str
 
 
 class Schema(Protocol):
-    """A parsed schema. What goes wrong is a SchemaError, whose message is for the user."""
+    """A parsed schema. Its methods raise SchemaError, whose message is for the user."""
 
     @property
     def kind(self) -> str: ...
@@ -40,11 +36,11 @@ class Schema(Protocol):
 
     @property
     def fields(self) -> Collection[str]:
-        """The names of the fields at the top; none where it is no record, object or message."""
+        """The names of the top-level fields; empty unless it is a record, object or message."""
         ...
 
     def normalized(self) -> str:
-        """Without what has no meaning: two texts that say the same become equal."""
+        """The normalized text: equivalent schemas give the same text."""
         ...
 
     def formatted(self, form: str) -> str:
@@ -54,16 +50,16 @@ class Schema(Protocol):
     def incompatibilities(self, writer: Any, *, lenient: bool = False) -> list[str]:
         """Why this schema cannot read what `writer`, of the same kind, wrote; empty where it can.
 
-        `lenient` is the API's `compatibilityPolicy` LENIENT: optional properties of JSON Schemas may come and go.
+        `lenient` is `compatibilityPolicy` LENIENT: optional properties of JSON Schemas may be added or removed.
         """
         ...
 
     def decode(self, payload: bytes) -> Any:
-        """The value of what follows the schema's id in a record, as JSON can show it."""
+        """Decode the bytes after the schema id in a record into a JSON value."""
         ...
 
     def encode(self, value: Any) -> bytes:
-        """What follows the schema's id in a record, for a JSON value."""
+        """Encode a JSON value as the bytes after the schema id in a record."""
         ...
 
 
@@ -72,13 +68,13 @@ def _extra(what: str) -> Iterator[None]:
     try:
         yield
     except ImportError as error:
-        raise SchemaError(f"{what} need {error.name}: pip install 'moldau[schema]'") from None
+        raise SchemaError(f"{what} need {error.name}: {install_command('schema')}") from None
 
 
 def parse(kind: str, text: str, references: Sequence[Named] = (), *, strict: bool = True) -> Schema:
     """A schema from its text. `references` has the texts it refers to, transitive ones first.
 
-    `strict=False` takes what a registry stored earlier, with mistakes that it refuses in new schemas.
+    `strict=False` is for stored schemas: it accepts mistakes that are rejected in new ones.
     """
     if len(references) > limits.MAX_REFERENCES:
         raise SchemaError(f"{len(references):,} references; the limit is {limits.MAX_REFERENCES:,}")

@@ -1,4 +1,4 @@
-"""What is wrong with a schema, or with a value for it. Each message is for the user."""
+"""Errors about a schema or a value. Their messages are shown to users."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ def excerpt(value: Any, length: int = 60) -> str:
 
 
 def bounded(function: Callable[_P, _R]) -> Callable[_P, _R]:
-    """Types that lead to types that lead to types: a chain too long for the interpreter is the user's error."""
+    """Turn a RecursionError, which a long chain of type references causes, into a SchemaError."""
 
     @wraps(function)
     def guarded(*args: _P.args, **kwargs: _P.kwargs) -> _R:
         try:
             return function(*args, **kwargs)
         except RecursionError:
-            raise SchemaError("nested too deeply: a type leads to a type, which leads to a type, and so on") from None
+            raise SchemaError("nested too deeply: the chain of type references is too long") from None
 
     return guarded

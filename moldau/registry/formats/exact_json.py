@@ -8,6 +8,9 @@ from typing import Any, Self
 
 import msgspec
 
+# Keys in decoded Protobuf messages for data that the schema does not describe.
+OPAQUE_BYTES, UNKNOWN_FIELDS = "@bytes", "@unknown_fields"
+
 
 class Number(float):
     """A JSON number that a double cannot hold. It computes as the nearest double and is written with its own digits."""

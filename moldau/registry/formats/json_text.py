@@ -21,14 +21,14 @@ _MAX_DIGITS = 1000
 
 
 def read(text: str) -> Any:
-    """The value of a JSON text; SchemaError where it is none, too long or too deep."""
+    """The value of a JSON text; SchemaError if it is invalid, too long or too deep."""
     if len(text) > limits.MAX_TEXT:
         raise SchemaError(f"the schema has {len(text):,} characters, the limit is {limits.MAX_TEXT:,}")
     text = text.removeprefix("\ufeff")
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise SchemaError("the schema holds half of a surrogate pair: it is no valid Unicode") from None
+        raise SchemaError("the schema holds half of a surrogate pair, which is not valid Unicode") from None
     try:
         value = _load(text)
     except json.JSONDecodeError as error:
@@ -53,7 +53,7 @@ def _no_json(text: str, error: json.JSONDecodeError) -> SchemaError:
     if not text.strip():
         return SchemaError("the schema is empty")
     near = excerpt(text[max(0, error.pos - 10) : error.pos + 20])
-    return SchemaError(f"no valid JSON: {error.msg} in line {error.lineno}, column {error.colno}, near {near!r}")
+    return SchemaError(f"invalid JSON: {error.msg} in line {error.lineno}, column {error.colno}, near {near!r}")
 
 
 def too_deep() -> SchemaError:
@@ -74,11 +74,11 @@ def _float(digits: str) -> float:
 
 
 def _constant(name: str) -> NoReturn:
-    raise SchemaError(f"{name} is no JSON")
+    raise SchemaError(f"{name} is not valid JSON")
 
 
 def check_depth(value: Any) -> None:
-    """Refuse what is nested too deeply, without recursion of our own."""
+    """Reject a value that is nested too deeply. Not recursive."""
     level: list[Any] = [value]
     depth = 0
     while level:

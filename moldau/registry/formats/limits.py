@@ -1,5 +1,4 @@
-"""Bounds of the work that one schema or one payload may cause. The registry sets them from its settings at start
-(`limits.MAX_TEXT = ...`); everything here reads them when it runs."""
+"""Limits on the work that one schema or one payload may cause."""
 
 # Characters of one schema's text. A record of Kafka's default size holds no more.
 MAX_TEXT = 1 << 20

@@ -1,1 +1,1 @@
-"""What the REST API answers: a module for each kind of question. The routes are in `moldau.registry.api`."""
+"""The registry's REST API: the route table and one module per resource."""

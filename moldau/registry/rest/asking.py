@@ -1,4 +1,4 @@
-"""A request as the routes see it: who asks, about which subject, and with which schema. Never here: answers."""
+"""A request as the handlers see it: the caller, the subject, query parameters and the schema in the body."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from moldau.registry.topic import View
 from moldau.security.acl import Operation
 from moldau.worker.http import Refused, Request
 
-UNKNOWN_FIELDS = "Confluent-Accept-Unknown-Properties"  # a client that sends it takes fields that came later
+UNKNOWN_FIELDS = "Confluent-Accept-Unknown-Properties"  # a client that sends it accepts newer response fields
 _SUBJECT_RIGHTS = (Operation.READ, Operation.WRITE, Operation.ALTER)
 
 
 class Asked(NamedTuple):
-    """A request, who sent it, and what is there at this moment. `context`: the one of the path, or the default."""
+    """A request, its caller and the current state. `context`: the schema context in the path, or the default one."""
 
     request: Request
     caller: Caller
@@ -35,7 +35,7 @@ class Asked(NamedTuple):
 
     @property
     def subject(self) -> str:
-        """The one that is meant: the path may have an alias."""
+        """The subject in the path, with an alias resolved."""
         name = self.qualified(self.request.path["subject"])
         target = self.state.meant(name)
         if target != name and not any(self.caller.allowed(each, [target]) for each in _SUBJECT_RIGHTS):
@@ -90,7 +90,7 @@ class Asked(NamedTuple):
 
     @property
     def scope(self) -> str | None:
-        """What a level or a mode is for; None for all."""
+        """The subject or context of a level or mode; None for the global one."""
         return self.qualified(self.request.path.get("subject", "")) or None
 
     def qualified(self, name: str) -> str:
@@ -120,7 +120,7 @@ class Asked(NamedTuple):
         return self.request.headers.get(UNKNOWN_FIELDS, "").lower() == "true"
 
     def page(self, items: Sequence[Any]) -> list[Any]:
-        """What `offset` and `limit` ask for."""
+        """The slice that `offset` and `limit` select."""
         start, limit = max(0, self.number("offset", 0)), self.number("limit", -1)
         return list(items[start : start + limit] if limit > 0 else items[start:])
 
@@ -134,7 +134,7 @@ def fields_of(request: Request) -> dict[str, Any]:
     except Refused as refused:
         raise Refusal(refused.status, str(refused)) from None
     if not isinstance(body, dict):
-        raise Refusal(400, "the request's body is no object")
+        raise Refusal(400, "the request's body is not a JSON object")
     return body
 
 
@@ -144,9 +144,9 @@ def schema_in(asked: Asked) -> Given:
     text, kind = body.get("schema") or "", body.get("schemaType") or "AVRO"
     numbers = {name: body.get(name) for name in ("id", "version")}
     if not isinstance(text, str) or not isinstance(kind, str):
-        raise errors.invalid_schema("`schema` and `schemaType` are texts")
+        raise errors.invalid_schema("`schema` and `schemaType` must be strings")
     if any(each is not None and type(each) is not int for each in numbers.values()):
-        raise errors.invalid_schema("`id` and `version` are numbers")
+        raise errors.invalid_schema("`id` and `version` must be integers")
     return Given(
         text=text,
         kind=kind.upper(),
@@ -162,7 +162,7 @@ def schema_in(asked: Asked) -> Given:
 def _or_none(body: Mapping[str, Any], name: str) -> Any:
     found = body.get(name)
     if found is not None and not isinstance(found, dict):
-        raise errors.invalid_schema(f"`{name}` is no object")
+        raise errors.invalid_schema(f"`{name}` must be an object")
     return found
 
 
@@ -172,7 +172,7 @@ def _references(given: Any) -> tuple[Reference, ...]:
     try:
         found = tuple(Reference(each["name"], each["subject"], each["version"]) for each in given)
     except (KeyError, TypeError):
-        raise errors.invalid_schema("`references` is a list of objects with name, subject and version") from None
+        raise errors.invalid_schema("`references` must be a list of objects with name, subject and version") from None
     if any((type(each.name), type(each.subject), type(each.version)) != (str, str, int) for each in found):
-        raise errors.invalid_schema("a reference has a name, a subject and the number of a version")
+        raise errors.invalid_schema("a reference needs a name, a subject and a version number")
     return found

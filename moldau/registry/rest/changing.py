@@ -1,7 +1,6 @@
-"""Requests that change something. The leader decides them.
+"""Handlers of write requests, which the leader decides.
 
-A registry that does not lead sends a request on as it came, with the caller's credentials, and waits until it has read
-what the leader wrote.
+A follower forwards the request with the caller's credentials, and responds once it has read what the leader wrote.
 """
 
 from __future__ import annotations
@@ -29,11 +28,11 @@ OK = 200
 LEADER_S = 15.0  # for another registry to lead after a crash
 LOOK_S = 0.1
 WAITING_MAX = REQUESTS_MAX // 2
-FOLLOW_S = 5.0  # for what the leader wrote to be read here too
+FOLLOW_S = 5.0  # for a follower to read what the leader wrote
 
 
 class Changes:
-    """For threads. `ca_file`: the authority of other registries with https."""
+    """Thread-safe. `ca_file`: the CA certificate of other registries that use https."""
 
     def __init__(self, topic: SchemasTopic, leadership: Leadership, ca_file: str | None = None) -> None:
         self._topic = topic
@@ -53,10 +52,10 @@ class Changes:
             if not asked.takes_unknown_fields:
                 return {"id": version.id}
             found = {"id": version.id, "version": version.version, "guid": version.guid}
-            # Clients go on with the schema as they sent it, unless it was given something that they did not send.
+            # Clients keep using the schema that they sent, so return it if metadata or rules may have been added.
             return {**found, **shown(version, asked)} if version.metadata or version.rule_set else found
 
-        # What is there already needs no leader. Serializers ask for nothing else most of the time.
+        # An existing schema needs no leader, and most requests of serializers are for one.
         try:
             known = deciding.register(*asked.view, subject, given)
         except Refusal:
@@ -146,9 +145,9 @@ class Changes:
         return Reply(body, OK, content_type(request), headers)
 
     def _wait_for_leader(self, deadline: float) -> None:
-        """A little. Raises Refusal when it takes too long, or too many wait: they would keep readers out."""
+        """Sleep briefly. Raises Refusal after the deadline, or if so many wait that reads would be starved."""
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
-            raise errors.no_leader("No registry leads at this moment; ask again")
+            raise errors.no_leader("There is currently no leader; retry the request")
         try:
             time.sleep(LOOK_S)
         finally:

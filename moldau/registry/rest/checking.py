@@ -1,4 +1,4 @@
-"""Whether a schema could be registered: its compatibility with the versions that are there."""
+"""Handlers of `/compatibility`: test a schema against existing versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Schemas by the number that records carry, or by their GUID."""
+"""Handlers of `/schemas/ids` and `/schemas/guids`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _places(asked: Asked) -> list[Version]:
 
 
 def _wanted(asked: Asked) -> Subject:
-    """The subject that the caller names: ids are those of its context."""
+    """The `subject` parameter, whose context determines what an id means."""
     given = asked.text("subject")
     return parse(asked.state.meant(asked.qualified(given))) if given else Subject(asked.context, "")
 

@@ -1,4 +1,4 @@
-"""The media types of requests and answers. All of them are the same JSON; clients and proxies look at the names."""
+"""Content negotiation. All media types are the same JSON, but clients and proxies check their names."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from moldau.registry.errors import Refusal
 from moldau.worker.http import JSON, Request
 
 V1 = "application/vnd.schemaregistry.v1+json"
-ANSWERS = (V1, "application/vnd.schemaregistry+json", JSON)  # the first one that a client likes most
-# A body without a type is one of the last two: so say Java and curl.
+ANSWERS = (V1, "application/vnd.schemaregistry+json", JSON)  # among equally acceptable ones, the first wins
+# Java and curl send the last two if the user gives no type.
 BODIES = ("", *ANSWERS, "application/octet-stream", "application/x-www-form-urlencoded")
 
 
 def check(request: Request) -> None:
-    """Raises Refusal where a client takes no JSON, or sends something else."""
+    """Raises Refusal if the client does not accept JSON, or sends something else."""
     if not _accepted(request.headers.get("Accept", "")):
-        raise Refusal(406, "HTTP 406 Not Acceptable: answers are JSON")
+        raise Refusal(406, "HTTP 406 Not Acceptable: responses are JSON")
     if request.body and _name(request.headers.get("Content-Type", "")) not in BODIES:
         raise Refusal(415, f"HTTP 415 Unsupported Media Type: send {V1} or {JSON}")
 
 
 def content_type(request: Request) -> str:
-    """Of the answer."""
+    """The media type of the response."""
     return _accepted(request.headers.get("Accept", "")) or V1
 
 
 @lru_cache(100)
 def _accepted(accept: str) -> str:
-    """The answer's type by a header `Accept`; nothing where none is wanted."""
+    """The best media type for an `Accept` header; empty if none is acceptable."""
     if not accept.strip():
         return V1
     weights = {_name(each): _weight(each) for each in accept.split(",")}

@@ -1,4 +1,4 @@
-"""The compatibility level and the mode of a subject, of a context, or of all; which contexts there are."""
+"""Handlers that read `/config`, `/mode` and `/contexts`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Schemas as JSON for clients."""
+"""The JSON form of schemas in responses."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from moldau.registry import errors
 from moldau.registry.client import Reference
-from moldau.registry.formats import SchemaError
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.rest.asking import Asked
 from moldau.registry.rest.media import content_type
 from moldau.registry.state import Version
@@ -16,7 +16,7 @@ from moldau.worker.http import Reply
 
 
 def raw(version: Version, asked: Asked) -> Reply:
-    """The schema alone, as it would stand in a file."""
+    """The schema text alone, not wrapped in JSON."""
     return Reply(text_of(version, asked).encode(), content_type=content_type(asked.request))
 
 
@@ -34,7 +34,7 @@ def text_of(version: Version, asked: Asked) -> str:
 
 
 def contents_of(version: Version, asked: Asked) -> dict[str, Any]:
-    """What an id stands for."""
+    """The response fields that belong to a schema id."""
     found: dict[str, Any] = {}
     if version.kind != "AVRO":
         found["schemaType"] = version.kind

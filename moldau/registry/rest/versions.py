@@ -1,4 +1,4 @@
-"""Subjects and their versions."""
+"""Handlers that read subjects and their versions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def subjects(asked: Asked) -> Any:
 
 
 def _prefix(asked: Asked, default: str) -> str:
-    """What the names begin with; without a context those of the default one."""
+    """The `subjectPrefix` parameter; without a context it refers to the default one."""
     given = asked.text("subjectPrefix")
     if "context" in asked.request.path:
         return asked.qualified(given or "")
@@ -55,7 +55,7 @@ def schemas(asked: Asked) -> Any:
 
 
 def number_of(state: State, subject: str, text: str) -> int:
-    """`latest` or a number; a number that is there or not. Raises Refusal."""
+    """Parse `latest` or a version number, which need not exist. Raises Refusal."""
     if text.lower() in ("latest", "-1"):
         latest = state.latest(subject)
         if latest is None:
@@ -67,7 +67,7 @@ def number_of(state: State, subject: str, text: str) -> int:
 
 
 def one(asked: Asked, *, deleted: bool = False) -> Version:
-    """The version that the path names. `deleted`: also a deleted one, whether it is asked for or not."""
+    """The version that the path names. `deleted` includes soft-deleted ones, whatever the query says."""
     asked.caller.require(Operation.READ, asked.subject)
     deleted = deleted or asked.flag("deleted")
     subject = next((name for name in asked.subjects if asked.state.versions(name, deleted=deleted)), asked.subject)
@@ -97,7 +97,7 @@ def numbers(asked: Asked) -> Any:
 def by_metadata(asked: Asked) -> Any:
     subject = asked.subject
     asked.caller.require(Operation.READ, subject)
-    given = asked.request.given
+    given = asked.request.query_pairs
     names = [value for name, value in given if name == "key"]
     wanted = dict(zip(names, [value for name, value in given if name == "value"], strict=False))
     found = asked.state.versions(subject, deleted=asked.flag("deleted"))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.formats import SchemaError, exact_json, parse
+from moldau.registry.formats import exact_json, parse
+from moldau.registry.formats.errors import SchemaError
 
 LONG = b"12345678901234567.891"
 BOX = """syntax = "proto3"; import "google/protobuf/any.proto"; import "google/protobuf/timestamp.proto";

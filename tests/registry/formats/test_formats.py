@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from moldau.registry.formats import Named, SchemaError, limits, parse
+from moldau.registry.formats import Named, limits, parse
+from moldau.registry.formats.errors import SchemaError
 
 
 def test_an_unknown_type_names_the_known_ones() -> None:

@@ -14,8 +14,8 @@ def test_comments_and_byte_order_marks_are_read_over() -> None:
     ("text", "message"),
     [
         ("", "the schema is empty"),
-        ('{"a": }', "no valid JSON: Expecting value in line 1, column 7"),
-        ("NaN", "NaN is no JSON"),
+        ('{"a": }', "invalid JSON: Expecting value in line 1, column 7"),
+        ("NaN", "NaN is not valid JSON"),
         ("1e999", "the number 1e999 is too large"),
         ("1" * 5000, "a number of 5,000 digits"),
         ("[" * 100_000, "nested deeper"),

@@ -2,7 +2,8 @@
 
 import pytest
 
-from moldau.registry.formats import SchemaError, limits, parse
+from moldau.registry.formats import limits, parse
+from moldau.registry.formats.errors import SchemaError
 
 
 def test_limits_count_at_once(monkeypatch) -> None:

@@ -13,7 +13,7 @@ def fits(type_: Type, value: Any) -> bool:
 
 
 def _fits(type_: Type, value: Any, known: dict[tuple[int, int], bool]) -> bool:
-    """`known` holds the answers for lists and objects: unions inside unions' records ask again and again."""
+    """`known` caches the results for lists and objects, which nested unions would check repeatedly."""
     if not isinstance(value, list | dict):
         return _scalar_fits(type_, value)
     pair = (id(type_), id(value))

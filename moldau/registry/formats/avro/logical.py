@@ -25,7 +25,7 @@ _UUID_BYTES: Final = 16
 
 
 class Conversion(NamedTuple):
-    """`show` makes the text of a stored value; `store` the stored value of a text, ValueError where it is none."""
+    """`show` converts a stored value to text; `store` converts back, and raises ValueError for invalid text."""
 
     show: Callable[[Any], Any]
     store: Callable[[Any], Any]
@@ -56,7 +56,7 @@ def conversion(type_: Type) -> Conversion | None:
 
 
 def _show_date(days: int) -> str:
-    """A day of the Gregorian calendar, without end in both directions. Years count from March: leap days come last."""
+    """A date in the proleptic Gregorian calendar. Years start in March here, so leap days come last."""
     era, day = divmod(days + 719_468, 146_097)
     year = (day - day // 1_460 + day // 36_524 - day // 146_096) // 365
     day -= 365 * year + year // 4 - year // 100

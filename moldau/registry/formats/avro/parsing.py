@@ -1,4 +1,4 @@
-"""From the JSON of an Avro schema to its types. Every refusal says where in the schema and what to write instead."""
+"""Parses the JSON of an Avro schema into types. Every error says where it is and what to write instead."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ class Parser:
         if isinstance(node, list):
             return self._union(node, space, where)
         if not isinstance(node, dict):
-            raise SchemaError(f"{where}: {excerpt(node)} is no type; a type is a name, an object or a list (a union)")
+            raise SchemaError(
+                f"{where}: {excerpt(node)} is not a type; a type is a name, an object or a list (a union)"
+            )
         kind = node.get("type")
         if not isinstance(kind, str):
             if kind is None:
@@ -109,7 +111,7 @@ class Parser:
         self.named[name.full] = record
         fields = _needed(node, "fields", where)
         if not isinstance(fields, list):
-            raise SchemaError(f'{where}: "fields" is no list')
+            raise SchemaError(f'{where}: "fields" is not a list')
         names = set()
         for each in fields:
             field = self._field(each, name.space, where)
@@ -151,7 +153,7 @@ class Parser:
             try:
                 field.default = float(field.default)
             except ValueError:
-                raise SchemaError(f"{where}: the default {excerpt(field.default)!r} is no number") from None
+                raise SchemaError(f"{where}: the default {excerpt(field.default)!r} is not a number") from None
         if self.strict and not fits(field.type, field.default):
             wanted = field.type.label
             if isinstance(field.type, Union):
@@ -165,7 +167,7 @@ class Parser:
         where = f"enum {excerpt(name.full)}"
         symbols = _needed(node, "symbols", where)
         if not isinstance(symbols, list) or not all(isinstance(symbol, str) for symbol in symbols):
-            raise SchemaError(f'{where}: "symbols" is no list of names')
+            raise SchemaError(f'{where}: "symbols" is not a list of names')
         seen = set()
         for symbol in symbols:
             _check_name(symbol, f"a symbol of {where}")
@@ -174,7 +176,7 @@ class Parser:
             seen.add(symbol)
         default = _text(node, "default")
         if default is not None and default not in seen:
-            raise SchemaError(f"{where}: the default {excerpt(default)} is none of its symbols")
+            raise SchemaError(f"{where}: the default {excerpt(default)} is not one of its symbols")
         properties = _others(node, _OF_A_TYPE | {"default"})
         return self._define(
             Enum(name=name, symbols=symbols, default=default, **_described(node, name, where, properties)),
@@ -190,7 +192,7 @@ class Parser:
         return self._define(Fixed(name=name, size=size, **_described(node, name, where)), self.named.get(name.full))
 
     def _define(self, type_: NamedType, earlier: NamedType | None) -> NamedType:
-        """Take a definition; the same one may stand in a text twice, as generators write it."""
+        """Record a definition. An identical one may occur twice, as generators write it."""
         if earlier is None:
             self.named[type_.name.full] = type_
             return type_
@@ -204,7 +206,7 @@ class Parser:
 def _described(
     node: dict[str, Any], name: Name, where: str, properties: dict[str, Any] | None = None
 ) -> dict[str, Any]:
-    """What every named type has beside its name."""
+    """The doc, aliases and properties of a named type."""
     return {
         "doc": _text(node, "doc"),
         "aliases": [Name.of(alias, name.space) for alias in _aliases(node, where)],
@@ -227,7 +229,7 @@ def _name(node: dict[str, Any], space: str, where: str) -> Name:
 def _check_name(name: str, where: str) -> None:
     if not _NAME.fullmatch(name):
         raise SchemaError(
-            f"{where}: {excerpt(name)!r} is no valid name; names have letters, digits and _, and start with no digit"
+            f"{where}: {excerpt(name)!r} is not a valid name; use letters, digits and _, and no digit first"
         )
 
 
@@ -245,7 +247,7 @@ def _text(node: dict[str, Any], key: str) -> str | None:
 def _aliases(node: dict[str, Any], where: str) -> list[str]:
     aliases = node.get("aliases", [])
     if not isinstance(aliases, list) or not all(isinstance(alias, str) for alias in aliases):
-        raise SchemaError(f'{where}: "aliases" is no list of names')
+        raise SchemaError(f'{where}: "aliases" is not a list of names')
     return list(dict.fromkeys(aliases))
 
 

@@ -1,7 +1,7 @@
 """Whether data written with one Avro schema can be read with another: the specification's schema resolution.
 
-The decisions are those of `SchemaCompatibility` in Apache Avro, which Confluent's registry asks; its words for the
-kinds of difference stand first in each message. Logical types play no part in it.
+The decisions are those of `SchemaCompatibility` in Apache Avro, which Confluent's registry uses; each message starts
+with its name for the kind of difference. Logical types play no part in it.
 """
 
 from __future__ import annotations

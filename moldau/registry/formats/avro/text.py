@@ -15,7 +15,7 @@ _FIRST_OF_LOGICAL = ("logicalType", "precision", "scale")
 def as_json(type_: Type, known: Iterable[str] = (), *, normal: bool = False) -> Any:
     """The JSON value of a schema; the types named in `known` are defined elsewhere.
 
-    `normal` drops what has no meaning: the order of properties and aliases, empty docs, the writing of numbers.
+    `normal` normalizes the order of properties and aliases, empty docs and the notation of numbers.
     """
     return _Printer(set(known), normal=normal).print(type_, None)
 

@@ -58,7 +58,7 @@ def _as_json(value: Any) -> str:
 
 
 class Codec:
-    """Reads and writes the values of one schema. Functions for its types are made when they are first needed."""
+    """Reads and writes the values of one schema. The functions for its types are built on first use."""
 
     def __init__(self, type_: Type) -> None:
         self._type = type_
@@ -89,7 +89,7 @@ class Codec:
     def _reader(self, type_: Type) -> Reader:
         reader = self._readers.get(id(type_))
         if reader is None:
-            # A recursive type finds this one while its own is made.
+            # A recursive type uses this placeholder while its reader is being built.
             self._readers[id(type_)] = lambda data, position: self._readers[id(type_)](data, position)
             reader = self._readers[id(type_)] = self._make_reader(type_)
         return reader
@@ -211,7 +211,7 @@ class Codec:
 
 
 def tells(union: Union) -> bool:
-    """Whether a value in JSON says of which branch it is."""
+    """Whether the JSON type of a value identifies its branch."""
     return len({_shown_as(branch) for branch in union.branches}) == len(union.branches)
 
 
@@ -263,7 +263,7 @@ def _write_default(type_: Type, value: Any, out: bytearray) -> None:
             _WRITERS[type_.kind](_from_latin(value) if type_.kind == "bytes" else value, out)
 
 
-# The types that hold no others.
+# Scalars.
 
 
 def _read_null(_data: bytes, position: int) -> tuple[Any, int]:
@@ -375,7 +375,7 @@ def _read_record(fields: list[tuple[str, Reader]]) -> Reader:
 
 
 def _read_count(data: bytes, position: int) -> tuple[int, int]:
-    """The number of items in the next block; a negative one has the block's size behind it."""
+    """The number of items in the next block; a negative one is followed by the block's size."""
     count, position = _read_long(data, position)
     if count < 0:
         count = -count

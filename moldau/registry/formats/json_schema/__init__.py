@@ -57,14 +57,14 @@ class JsonSchema:
         try:
             return json.loads(payload, parse_constant=str, parse_float=exact_json.number, object_pairs_hook=_object)
         except ValueError as error:
-            raise SchemaError(f"the data is no JSON: {excerpt(str(error), 200)}") from None
+            raise SchemaError(f"the data is not valid JSON: {excerpt(str(error), 200)}") from None
 
     @bounded
     def encode(self, value: Any) -> bytes:
         try:
             data = exact_json.spaced(value).encode()
         except (ValueError, TypeError) as error:
-            raise SchemaError(f"no JSON: {excerpt(str(error), 200)}") from None
+            raise SchemaError(f"not valid JSON: {excerpt(str(error), 200)}") from None
         wrong = complaint(self.document, value, len(data))
         if wrong is not None:
             raise SchemaError(wrong)

@@ -1,10 +1,9 @@
 """Whether every value that one JSON Schema allows is allowed by another.
 
-The comparison works on sets: the writer's schema is a set of schemas that all hold, split where it has alternatives;
-each demand of the reader must follow from every such set. What cannot be shown counts as incompatible. The words for
-the kinds of difference are those of Confluent's registry where it has one, and so are two exceptions to the rule of
-sets: a new required property may have a default, and data that could match two branches of `oneOf` is taken to match
-one.
+The writer's schema is flattened into a set of schemas that all apply, with one set per alternative; every constraint of
+the reader must follow from each set. What cannot be proved counts as incompatible. The names of the differences are
+those of Confluent's registry where it has one, and so are two exceptions: a new required property may have a default,
+and data that could match two branches of `oneOf` is assumed to match one.
 """
 
 from __future__ import annotations
@@ -25,13 +24,13 @@ _OPAQUE: Final = {
     "array": ("contains", "unevaluatedItems"),
     "object": ("dependencies", "dependentRequired", "dependentSchemas", "propertyNames", "unevaluatedProperties"),
 }
-# Of these each entry is a demand of its own.
+# Each entry of these is a separate constraint.
 _BY_NAME: Final = ("dependencies", "dependentRequired", "dependentSchemas")
 _CLOSE_IT: Final = '"additionalProperties": false'
 
 
 def incompatibilities(reader: Node, writer: Node, *, lenient: bool = False) -> list[str]:
-    """Why `reader` refuses values that `writer` allowed; empty where it takes them all.
+    """Why `reader` rejects values that `writer` allowed; empty if it accepts them all.
 
     `lenient`: producers write only properties that their schema names, and consumers skip those that theirs does not.
     """
@@ -44,7 +43,7 @@ class _Comparison:
         self._found: dict[tuple[int, frozenset[int]], list[str]] = {}
         self._cost = 0
         self._sameness = Sameness()
-        # Schemas made on the way, one for each purpose, so that they are recognised when they are met again.
+        # Derived schemas, cached per purpose so that their identity is stable.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
         self._marks: dict[int, tuple[telling.Marks, telling.Marks]] = {}
 
@@ -96,7 +95,7 @@ class _Comparison:
             seen.add(id(node.schema))
             refs = [node.schema[key] for key in REFERRING if isinstance(node.schema.get(key), str)]
             waiting += [node.target(ref) for ref in refs]
-            if refs and node.lonely_refs:
+            if refs and node.ref_hides_siblings:
                 continue
             waiting += [node.at(schema) for schema in node.schema.get("allOf", ())]
             if refs or "allOf" in node.schema:
@@ -106,7 +105,7 @@ class _Comparison:
         return list(found.values())
 
     def _alternatives(self, leaves: list[Node]) -> Iterator[list[Node]]:
-        """The first choice among the leaves, one set of schemas for each way to go."""
+        """Expand the first anyOf, oneOf or if among the leaves: one set of schemas per branch."""
         for index, leaf in enumerate(leaves):
             others = leaves[:index] + leaves[index + 1 :]
             for key in ("anyOf", "oneOf"):
@@ -126,12 +125,12 @@ class _Comparison:
         if made is None:
             made = {name: value for name, value in node.schema.items() if name not in keys} | {facts.APPLIED: True}
             self._made[id(node.schema), purpose] = made
-            # The original must live as long as its number is used as a key.
+            # The original must live as long as its id() is used as a key.
             self._made[id(made), "kept"] = node.schema
         return node.at(made)
 
     def marks(self, branch: Node) -> tuple[telling.Marks, telling.Marks]:
-        """What tells data of a branch apart from that of others, as they are written and as they are read."""
+        """The discriminators of a branch, as a writer and as a reader."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
             self._marks[id(branch.schema)] = telling.written(leaves), telling.read(leaves)
@@ -166,7 +165,7 @@ def _only(name: str) -> dict[str, Any]:
 
 
 class _Demands:
-    """What one schema of the reader demands, held against the writer's set."""
+    """Checks the constraints of one reader schema against the writer's set of schemas."""
 
     def __init__(self, comparison: _Comparison, leaves: list[Node], part: Node, path: str) -> None:
         self._comparison = comparison
@@ -244,7 +243,7 @@ class _Demands:
             steps = [schema["multipleOf"] for schema in schemas if "multipleOf" in schema]
             if not any(other == step or (type(other) is type(step) is int and other % step == 0) for other in steps):
                 yield self._difference(
-                    "MULTIPLE_OF_CHANGED", f"the data may have numbers that are no multiples of {step}"
+                    "MULTIPLE_OF_CHANGED", f"the data may have numbers that are not multiples of {step}"
                 )
 
     def _pattern(self) -> Iterator[str]:
@@ -288,7 +287,7 @@ class _Demands:
     def _has_same(self, key: str) -> bool:
         if key == "unevaluatedItems":
             # A plain tail is compared like "items". Any other depends on the whole schema, which is not the same.
-            return not self._part.lonely_refs and facts.has_plain_tail(self._schema)
+            return not self._part.ref_hides_siblings and facts.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
         if key == "unevaluatedProperties":
@@ -487,7 +486,7 @@ class _Demands:
 
 
 def _contains_range(node: Node) -> tuple[float, float]:
-    if node.lonely_refs:  # older drafts have no such bounds
+    if node.ref_hides_siblings:  # older drafts have no such bounds
         return 1, math.inf
     return node.schema.get("minContains", 1), node.schema.get("maxContains", math.inf)
 

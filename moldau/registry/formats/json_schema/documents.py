@@ -1,4 +1,4 @@
-"""JSON Schema documents: their draft, what they refer to, and the way from a `$ref` to what it names.
+"""JSON Schema documents: their draft, what they refer to, and the resolution of `$ref`.
 
 Nothing is fetched: a schema refers to parts of itself, to the registry's references by name, and to the drafts.
 """
@@ -28,12 +28,12 @@ _NEWER: Final = ("2019-09", "2020-12")
 class Node(NamedTuple):
     """A schema inside a document, and from where its references are looked up.
 
-    `lonely_refs`: until draft 7 nothing counts beside a `$ref`.
+    `ref_hides_siblings`: up to draft 7, the keywords next to a `$ref` are ignored.
     """
 
     schema: Any
     resolver: Any
-    lonely_refs: bool
+    ref_hides_siblings: bool
 
     def at(self, schema: Any) -> Node:
         return self._replace(schema=schema)
@@ -102,7 +102,7 @@ def _validator_class(contents: Any) -> Any:
 
 
 def _named(others: dict[str, Any], resource: Callable[[Any], Resource[Any]], uri: str) -> Resource[Any]:
-    """A text by the name of its reference, where a schema inside has a base of its own."""
+    """Find a referenced schema by name when a subschema has its own base URI."""
     for name, contents in others.items():
         if uri == name or uri.endswith("/" + name.lstrip("/")):
             return resource(contents)
@@ -114,4 +114,4 @@ def _check_reference(lookup: Callable[[str], Any], ref: str) -> None:
         lookup(ref)
     except (Unresolvable, ValueError, TypeError, LookupError):
         hint = "" if ref.startswith("#") else "; name the subject that has it in the references, with this text as name"
-        raise SchemaError(f'"$ref": "{excerpt(ref, 200)}" leads nowhere{hint}') from None
+        raise SchemaError(f'"$ref": "{excerpt(ref, 200)}" cannot be resolved{hint}') from None

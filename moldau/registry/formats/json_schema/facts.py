@@ -1,6 +1,6 @@
-"""What a set of JSON Schemas that all hold says of a value: its types, its bounds, what its members look like.
+"""The constraints that a set of JSON Schemas puts on a value: its types, bounds, items and properties.
 
-Sets are tuples of nodes without `$ref` and `allOf` in force; the comparison resolves those first.
+The nodes have no `$ref` or `allOf` left; the comparison resolves those first.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from typing import Any, Final
 from moldau.registry.formats.json_schema.documents import Node
 from moldau.registry.formats.json_schema.patterns import compiled
 
-# "fraction": a number that is no integer.
+# "fraction": a number that is not an integer.
 ALL_TYPES: Final = frozenset(("null", "boolean", "integer", "fraction", "string", "array", "object"))
 _NUMBERS: Final = frozenset(("integer", "fraction"))
 _APPLICATORS: Final = ("$ref", "$dynamicRef", "$recursiveRef", "allOf", "anyOf", "oneOf", "if", "dependentSchemas")
 # Marks schemas whose references and `allOf` were taken out.
 APPLIED: Final = "$applied"
-# The least and the most of each kind of value, and the way to measure one.
+# The keywords for the minimum and maximum size of each type.
 SIZES: Final = {
     "string": ("minLength", "maxLength"),
     "array": ("minItems", "maxItems"),
@@ -74,7 +74,7 @@ def listed(schema: dict[str, Any]) -> list[Any] | None:
 
 
 def values(nodes: Iterable[Node]) -> list[Any] | None:
-    """All values that there can be, where they are listed."""
+    """All possible values, if "const" or "enum" lists them."""
     found: dict[str, Any] | None = None
     for node in nodes:
         ours = listed(node.schema)
@@ -132,7 +132,7 @@ def item(nodes: Iterable[Node], index: int | None) -> list[Node]:
     found = []
     for node in nodes:
         first, others = items(node.schema)
-        if not node.lonely_refs and has_plain_tail(node.schema):  # older drafts ignore the keyword
+        if not node.ref_hides_siblings and has_plain_tail(node.schema):  # older drafts ignore the keyword
             others = node.schema["unevaluatedItems"]
         found.append(node.at(first[index] if index is not None and index < len(first) else others))
     return found
@@ -182,7 +182,7 @@ def written_member(nodes: Iterable[Node], name: str) -> list[Node]:
 
 
 def read_member(node: Node, name: str) -> list[Node]:
-    """All that a reader may ask of a property."""
+    """All schemas of a reader that may apply to a property."""
     inner, unsure = matching(node.schema, name)
     if unsure:
         inner += node.schema["patternProperties"].values()

@@ -1,4 +1,4 @@
-"""Whether two JSON Schemas say the same, titles and descriptions aside. References count by what they lead to."""
+"""Whether two JSON Schemas are equivalent, ignoring annotations. References are compared by their targets."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _VALUES: Final = frozenset(("enum", "const", "required", "type"))
 
 
 class Sameness:
-    """Remembers the pairs that it compared: schemas that refer to themselves have an end."""
+    """Remembers the pairs that it compared, so that it terminates on recursive schemas."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, int], bool] = {}

@@ -1,6 +1,6 @@
-"""Whether a text has the shape of a JSON Schema: each keyword with a value that it can have.
+"""Checks the syntax of a JSON Schema: every keyword must have a valid value.
 
-The drafts' own schemas say the same, but checking with them takes a minute for a large schema.
+The drafts' meta-schemas check the same, but take a minute for a large schema.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def check(schema: Any) -> None:
 
 
 def _wrong(path: str, wanted: str, value: Any) -> SchemaError:
-    return SchemaError(f"no valid JSON Schema: {excerpt(path, 300)} must be {wanted}, not {excerpt(value)}")
+    return SchemaError(f"invalid JSON Schema: {excerpt(path, 300)} must be {wanted}, not {excerpt(value)}")
 
 
 def _inner(key: str, value: Any, path: str) -> Iterator[Part]:

@@ -1,7 +1,7 @@
-"""What tells the objects of a union apart: a property that one of them requires, or that has other types or values.
+"""Discriminators of the objects in a union: a property that only one requires, or that differs in types or values.
 
-The events of a union mostly have one, such as "type": {"const": "paid"}. With it two of them need no comparison in
-full, which would take too long where each is held against each other one.
+Event unions usually have one, such as "type": {"const": "paid"}. It saves the full comparison of two branches, which
+would be too slow for every pair.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Marks(NamedTuple):
 
 
 def written(leaves: Sequence[Node]) -> Marks:
-    """Of data for which all of `leaves` hold."""
+    """The discriminators of data that satisfies all of `leaves`."""
     telling = [leaf.schema for leaf in leaves if not leaf.schema.keys() <= _PLAIN]
     if len(telling) != 1 or not telling[0].keys() <= _OBJECT or "object" not in facts.types(leaves):
         return Marks({}, None)
@@ -48,7 +48,7 @@ def written(leaves: Sequence[Node]) -> Marks:
 
 
 def read(parts: Iterable[Node]) -> Marks:
-    """Of a reader that demands all of `parts`."""
+    """The discriminators of a reader that requires all of `parts`."""
     found: dict[str, Values] = {}
     required: set[str] = set()
     for part in parts:
@@ -56,13 +56,13 @@ def read(parts: Iterable[Node]) -> Marks:
         for name, schema in properties.items():
             if isinstance(schema, dict) and not any(key in schema for key in REFERRING):
                 found.setdefault(name, _values(schema))
-        # One with a default counts as there: see `comparison`.
+        # A required property with a default counts as present.
         required.update(name for name in _required(part.schema) if "default" not in _object(properties.get(name)))
     return Marks(found, frozenset(required))
 
 
 def differ(data: Marks, reader: Marks) -> bool:
-    """Whether some of the data is surely refused."""
+    """Whether the reader certainly rejects some of the data."""
     if data.required is not None and reader.required is not None and reader.required - data.required:
         return True
     theirs = reader.properties

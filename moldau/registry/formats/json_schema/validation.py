@@ -1,7 +1,7 @@
 """Checks values against JSON Schemas with the `jsonschema` package, in bounded time.
 
-Its own matching of patterns and of equal items is replaced: both can be made to take for ever. Patterns that we do not
-know are not checked.
+Its checks of patterns and unique items are replaced, because crafted input can make both arbitrarily slow.
+Unsupported patterns are not checked.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> I
 
 
 def _unevaluated(keyword: Keyword) -> Keyword:
-    """The package asks patterns for it; beside patterns it is left out."""
+    """The package matches patterns itself for this keyword, so it is skipped if the schema has any."""
 
     def check(validator: Any, inner: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
         if "patternProperties" not in str(schema):

@@ -1,4 +1,4 @@
-"""Resolves the names in a file descriptor: its own types, the registry's references, and files that everybody has."""
+"""Resolves the names in a file descriptor: its own types, the registry's references, and the well-known files."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Linked:
         except (TypeError, KeyError, ValueError) as error:
             reason = excerpt(str(error).removeprefix("Couldn't build proto file into descriptor pool: "), 300)
             place = "" if file.name == NAME else f" in the reference {excerpt(file.name)}"
-            raise SchemaError(f"no valid Protobuf schema{place}: {reason}") from None
+            raise SchemaError(f"invalid Protobuf schema{place}: {reason}") from None
         resolved = pb.FileDescriptorProto()
         built.CopyToProto(resolved)
         self.files[file.name] = resolved

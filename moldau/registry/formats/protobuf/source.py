@@ -71,10 +71,10 @@ class _Parser:
             case ";":
                 pass
             case "export" | "local" as word:
-                tokens.refuse(f"{word!r} before a type (edition 2024) is not known here; leave it out")
+                tokens.refuse(f"{word!r} before a type (edition 2024) is not supported; leave it out")
             case "import":
                 if tokens.maybe("option"):
-                    tokens.refuse("'import option' (edition 2024) is not known here; use import")
+                    tokens.refuse("'import option' (edition 2024) is not supported; use import")
                 if tokens.maybe("public"):
                     self.file.public_dependency.append(len(self.file.dependency))
                 elif tokens.maybe("weak"):
@@ -277,7 +277,7 @@ class _Parser:
         tokens.expect(";")
 
     def _ranges(self, ranges: Any, most: int, beyond: int) -> None:
-        """Numbers and ranges. A message's ranges end behind their last number, an enum's with it."""
+        """Numbers and ranges. The end of a range is exclusive in a message and inclusive in an enum."""
         tokens = self._tokens
         while True:
             first = tokens.integer()

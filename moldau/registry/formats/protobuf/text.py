@@ -17,7 +17,7 @@ _MAX_FIELD, _MAX_ENUM = 536_870_911, 2_147_483_647
 
 def written(file: Any, *, sort: bool = False, extensions: bool = True) -> str:
     """The text. `sort` puts imports, options, fields and values of enums into one order, but no messages: records name
-    them by their places. Without `extensions`, custom options are left out.
+    them by index. Without `extensions`, custom options are left out.
     """
     return "\n".join(_Writer(file, sort, extensions).lines()) + "\n"
 

@@ -1,4 +1,4 @@
-"""The words of a `.proto` text, without its comments."""
+"""The tokenizer for `.proto` text. It drops comments."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Token(NamedTuple):
 
 
 class Tokens:
-    """Tokens one after the other; every refusal names its line."""
+    """A stream of tokens. Every error names its line."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -48,7 +48,7 @@ class Tokens:
 
     def _refuse(self, position: int, message: str) -> NoReturn:
         line = self._text.count("\n", 0, position) + 1
-        raise SchemaError(f"no valid Protobuf schema: line {line}: {message}")
+        raise SchemaError(f"invalid Protobuf schema: line {line}: {message}")
 
     def refuse(self, message: str) -> NoReturn:
         """SchemaError at the token that was taken last."""

@@ -1,6 +1,6 @@
 """Protobuf messages in records, from and to JSON.
 
-Before the message stands the path to its type: how many indexes follow, then the index of the message in the file and
+The message is preceded by the path to its type: the number of indexes, then the index of the message in the file and
 of those nested inside; a single 0 means the first message. JSON is Protobuf's own, but with the names of the schema,
 and with 64-bit numbers as numbers. A message that is not the first of the file is shown as {"full.Name": {...}}.
 """
@@ -18,8 +18,9 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from moldau.registry.formats import OPAQUE_BYTES, UNKNOWN_FIELDS, limits
+from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
+from moldau.registry.formats.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 from moldau.registry.formats.protobuf.linking import Linked
 
 _LONG = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
@@ -33,7 +34,7 @@ def decode(linked: Linked, payload: bytes) -> Any:
         message.ParseFromString(payload[position:])
         value = _as_json(message, linked.pool)
     except (DecodeError, json_format.Error, TypeError, ValueError) as error:
-        raise SchemaError(f"the data is no {descriptor.full_name}: {excerpt(str(error), 200)}") from None
+        raise SchemaError(f"the data is not a valid {descriptor.full_name}: {excerpt(str(error), 200)}") from None
     _with_numbers(descriptor, value)
     return value if indexes == [0] else {descriptor.full_name: value}
 
@@ -115,7 +116,7 @@ def encode(linked: Linked, value: Any) -> bytes:
         json_format.ParseDict(value, message, descriptor_pool=linked.pool)
         return write_indexes(indexes) + bytes(message.SerializeToString())
     except (json_format.ParseError, EncodeError, TypeError, ValueError, AttributeError) as error:
-        raise SchemaError(f"no {descriptor.full_name}: {excerpt(str(error), 300)}") from None
+        raise SchemaError(f"not a valid {descriptor.full_name}: {excerpt(str(error), 300)}") from None
 
 
 def read_indexes(payload: bytes) -> tuple[list[int], int]:

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from moldau.registry.formats import SchemaError
 from moldau.registry.formats.avro import AvroSchema
 from moldau.registry.formats.avro.defaults import fits, typed
+from moldau.registry.formats.errors import SchemaError
 
 
 def type_of(text: str):

@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from moldau.registry.formats import Named, SchemaError, parse
+from moldau.registry.formats import Named, parse
+from moldau.registry.formats.errors import SchemaError
 
 
 def record(*fields: object, **more: object) -> str:
@@ -19,21 +20,21 @@ def field(type_: object, **more: object) -> dict:
     ("text", "message"),
     [
         ("{}", 'the schema has no "type"'),
-        ("7", "7 is no type"),
+        ("7", "7 is not a type"),
         ('{"type":"record","name":"R"}', 'record R has no "fields"'),
         (record({"type": "int"}), 'record R: a field has no "name"'),
         (record(field("Other")), "field f of record R: unknown type 'Other'; define it before its first use"),
         (record(field("int"), field("int")), "record R has the field f twice"),
-        (record(field("int"), name="1st"), "'1st' is no valid name"),
-        (record(field("int", name="a-b")), "'a-b' is no valid name"),
+        (record(field("int"), name="1st"), "'1st' is not a valid name"),
+        (record(field("int", name="a-b")), "'a-b' is not a valid name"),
         (record(field("int", default="1")), "field f of record R: the default 1 is not of type int"),
         (record(field(["null", "int"], default="null")), 'null without quotes is the value null, "null" is a string'),
         (record(field("int", order="up")), '"order" is one of ascending, descending, ignore, not up'),
-        (record(field("double", default="x")), "the default 'x' is no number"),
+        (record(field("double", default="x")), "the default 'x' is not a number"),
         ('["int","int"]', "the union has int twice"),
         ('["int",["string"]]', "a union directly inside a union"),
         ('{"type":"enum","name":"E","symbols":["A","A"]}', "enum E has the symbol A twice"),
-        ('{"type":"enum","name":"E","symbols":["A"],"default":"B"}', "the default B is none of its symbols"),
+        ('{"type":"enum","name":"E","symbols":["A"],"default":"B"}', "the default B is not one of its symbols"),
         ('{"type":"fixed","name":"F","size":-1}', '"size" is a number of bytes, not -1'),
         ('{"type":["null","int"]}', "write that type itself, without the object around it"),
         (
@@ -41,7 +42,7 @@ def field(type_: object, **more: object) -> dict:
             "twice",
         ),
         ('{"type":"fixed","name":"int","size":1}', "int is the name of a primitive type"),
-        (record(field("int"), aliases="x"), '"aliases" is no list of names'),
+        (record(field("int"), aliases="x"), '"aliases" is not a list of names'),
     ],
 )
 def test_mistakes_are_named(text: str, message: str) -> None:

@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from moldau.registry.formats import SchemaError, limits, parse
+from moldau.registry.formats import limits, parse
+from moldau.registry.formats.errors import SchemaError
 
 
 def record(*fields: dict, name: str = "R") -> dict:

@@ -6,8 +6,9 @@ import json
 import fastavro
 import pytest
 
-from moldau.registry.formats import SchemaError, parse
+from moldau.registry.formats import parse
 from moldau.registry.formats.avro import AvroSchema
+from moldau.registry.formats.errors import SchemaError
 
 ORDER = {
     "type": "record",

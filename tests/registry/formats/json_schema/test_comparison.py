@@ -6,7 +6,8 @@ from random import Random
 import jsonschema
 import pytest
 
-from moldau.registry.formats import SchemaError, limits, parse
+from moldau.registry.formats import limits, parse
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.formats.json_schema import JsonSchema
 from tests.support.json_schemas import SchemaMaker, ValueMaker, changed
 

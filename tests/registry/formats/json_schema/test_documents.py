@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from moldau.registry.formats import Named, SchemaError, parse
+from moldau.registry.formats import Named, parse
+from moldau.registry.formats.errors import SchemaError
 
 PRODUCT = Named("product.json", '{"type":"object","properties":{"price":{"type":"number"}}}')
 
@@ -40,7 +41,7 @@ def test_a_schema_can_be_had_with_all_it_refers_to() -> None:
 
 @pytest.mark.parametrize("ref", ["#/definitions/none", "http://example.com/other.json", "other.json", "http://["])
 def test_a_reference_that_leads_nowhere_is_refused(ref: str) -> None:
-    with pytest.raises(SchemaError, match="leads nowhere"):
+    with pytest.raises(SchemaError, match="cannot be resolved"):
         parse("JSON", json.dumps({"items": {"$ref": ref}}), [PRODUCT])
 
 
@@ -58,5 +59,5 @@ def test_what_is_no_schema_is_refused(text: str, message: str) -> None:
 
 
 def test_a_broken_reference_is_named() -> None:
-    with pytest.raises(SchemaError, match=r"in the reference product.json: no valid JSON"):
+    with pytest.raises(SchemaError, match=r"in the reference product.json: invalid JSON"):
         parse("JSON", "{}", [Named("product.json", "{")])

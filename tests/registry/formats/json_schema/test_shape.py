@@ -39,7 +39,7 @@ RIGHT = [
 def test_mistakes_are_refused_as_by_the_draft(schema: object) -> None:
     with pytest.raises(jsonschema.SchemaError):
         jsonschema.Draft7Validator.check_schema(schema)
-    with pytest.raises(SchemaError, match="no valid JSON Schema: #/"):
+    with pytest.raises(SchemaError, match="invalid JSON Schema: #/"):
         check(schema)
 
 

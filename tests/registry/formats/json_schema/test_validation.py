@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from moldau.registry.formats import SchemaError, exact_json, limits, parse
+from moldau.registry.formats import exact_json, limits, parse
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.formats.json_schema import JsonSchema
 
 
@@ -18,7 +19,7 @@ from moldau.registry.formats.json_schema import JsonSchema
         ({"properties": {"a": {}}, "additionalProperties": False}, {"b": 1}, "the schema has no property b"),
         ({"additionalProperties": {"type": "null"}}, {"b": 1}, "b: 1 is not of type 'null'"),
         ({"uniqueItems": True}, [1, 1.0], "it has equal items"),
-        ({}, float("nan"), "no JSON"),
+        ({}, float("nan"), "not valid JSON"),
     ],
 )
 def test_values_that_do_not_fit_are_named_with_their_place(schema: dict, value: object, message: str) -> None:

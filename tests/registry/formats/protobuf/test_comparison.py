@@ -5,7 +5,8 @@ from random import Random
 
 import pytest
 
-from moldau.registry.formats import Named, SchemaError, limits, parse
+from moldau.registry.formats import Named, limits, parse
+from moldau.registry.formats.errors import SchemaError
 from tests.support import protobuf_schemas
 
 PAIRS, VALUES = 60, 4

@@ -2,7 +2,8 @@
 
 import pytest
 
-from moldau.registry.formats import Named, SchemaError, parse
+from moldau.registry.formats import Named, parse
+from moldau.registry.formats.errors import SchemaError
 
 HEAD = 'syntax = "proto3"; '
 
@@ -44,7 +45,7 @@ def test_files_that_everybody_has_need_no_reference(file: str, name: str) -> Non
 
 
 def test_a_broken_reference_is_named() -> None:
-    with pytest.raises(SchemaError, match=r"in the reference a.proto: no valid Protobuf schema: line 1"):
+    with pytest.raises(SchemaError, match=r"in the reference a.proto: invalid Protobuf schema: line 1"):
         parse("PROTOBUF", HEAD, [Named("a.proto", "message {")])
 
 

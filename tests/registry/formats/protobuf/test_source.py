@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from google.protobuf import descriptor_pb2 as pb
 
-from moldau.registry.formats import SchemaError
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.formats.protobuf.linking import Linked
 from moldau.registry.formats.protobuf.source import entry_name, escaped, read
 from moldau.registry.formats.protobuf.text import written
@@ -21,8 +21,8 @@ PROTO3 = 'syntax = "proto3"; '
     [
         ('syntax = "proto4";', 'syntax is "proto2" or "proto3", not \'proto4\''),
         ('edition = "2099";', "edition '2099' is not known"),
-        ('edition = "2024"; export message A {}', "'export' before a type (edition 2024) is not known here"),
-        ('edition = "2024"; import option "a.proto";', "'import option' (edition 2024) is not known here"),
+        ('edition = "2024"; export message A {}', "'export' before a type (edition 2024) is not supported"),
+        ('edition = "2024"; import option "a.proto";', "'import option' (edition 2024) is not supported"),
         ("message A {", "a brace is not closed"),
         ("message A { int32 a = 1; }", "int32: a field of proto2 starts with optional, required or repeated"),
         (PROTO3 + "message A { string a = 0; }", "a: a field's number is from 1 to 536,870,911"),

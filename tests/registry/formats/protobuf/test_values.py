@@ -2,7 +2,8 @@
 
 import pytest
 
-from moldau.registry.formats import SchemaError, parse
+from moldau.registry.formats import parse
+from moldau.registry.formats.errors import SchemaError
 from moldau.registry.formats.protobuf.values import read_indexes, write_indexes
 
 TEXT = """syntax = "proto3"; package shop; import "google/protobuf/timestamp.proto";
@@ -60,10 +61,10 @@ def test_indexes() -> None:
 @pytest.mark.parametrize(
     ("value", "message"),
     [
-        ({"id": "x"}, "no shop.Order: "),
+        ({"id": "x"}, "not a valid shop.Order: "),
         ({"colour": 1}, 'has no field named "colour"'),
         ([], "a message is an object, not []"),
-        ({"at": "yesterday"}, "no shop.Order"),
+        ({"at": "yesterday"}, "not a valid shop.Order"),
     ],
 )
 def test_values_that_do_not_fit_are_refused(value: object, message: str) -> None:
@@ -92,5 +93,5 @@ def test_data_of_another_kind_is_refused(data: bytes) -> None:
 
 def test_a_missing_required_field_is_refused() -> None:
     schema = parse("PROTOBUF", "message A { required int32 a = 1; }")
-    with pytest.raises(SchemaError, match="no A: "):
+    with pytest.raises(SchemaError, match="not a valid A: "):
         schema.encode({})

@@ -4,17 +4,27 @@ from __future__ import annotations
 
 import http.client
 import json
+import logging
+import signal
 import socket
 import ssl
+import subprocess
+import sys
+import threading
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from moldau.worker import http as worker_http
-from moldau.worker.http import BODY_MAX, HttpListener, Refused, Reply, Request, route
-from tests.support.certificates import Site
+from moldau.worker import http_server
+from moldau.worker.certificate import Certificate
+from moldau.worker.http import REQUESTS_MAX, Refused, Reply, Request, Route, route
+from moldau.worker.http_server import BODY_MAX, HttpListener
+from tests.support.certificates import Site, issued
 
 
 def _greet(request: Request) -> Any:
@@ -40,6 +50,7 @@ def listener() -> Iterator[HttpListener]:
         route("POST", "/echo", _echo),
         route("GET", "/refuse", _refuse),
         route("GET", "/break", _break),
+        route("GET", "/exit", lambda request: sys.exit(1)),
         route("GET", "/no-json", lambda request: object()),
         route("GET", "/text", lambda request: Reply(b"plain", content_type="text/plain")),
     ]
@@ -79,7 +90,7 @@ def test_bodies_in_chunks(listener: HttpListener) -> None:
         ("Transfer-Encoding: chunked", b"-1\r\n{}\r\n0\r\n\r\n", 400),
         ("Transfer-Encoding: chunked", b"1\r\n{}\r\n0\r\n\r\n", 400),
         ("Transfer-Encoding: chunked", b"2\r\n{}\r\n0\r\nLater: 1\r\n\r\n", 400),
-        ("Transfer-Encoding: chunked", b"fffffff\r\n", 413),
+        pytest.param("Transfer-Encoding: chunked", b"fffffff\r\n" + b" " * (BODY_MAX + 1), 413, id="too large"),
     ],
 )
 def test_chunks_with_mistakes(listener: HttpListener, headers: str, body: bytes, status: int) -> None:
@@ -104,6 +115,9 @@ def test_names_in_paths_queries_and_bodies(listener: HttpListener) -> None:
         ("GET", "/refuse", 409, "it exists already"),
         ("GET", "/nowhere", 404, "there is nothing at /nowhere"),
         ("DELETE", "/echo", 405, "/echo takes POST, not DELETE"),
+        ("GET", "//refuse", 409, "it exists already"),
+        ("OPTIONS", "/echo", 501, "the method OPTIONS is not supported"),
+        ("GET", "/exit", 500, "internal error: the worker's log has it"),
         ("GET", "/break", 500, "internal error: the worker's log has it"),
         ("GET", "/no-json", 500, "internal error: the worker's log has it"),
     ],
@@ -130,7 +144,7 @@ def test_web_pages_of_others_are_refused(listener: HttpListener) -> None:
 def test_no_more_requests_at_once_than_there_is_room_for(
     listener: HttpListener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(worker_http, "REQUESTS_MAX", 2)
+    monkeypatch.setattr(http_server, "REQUESTS_MAX", 2)
     small = HttpListener("127.0.0.1", 0, [route("GET", "/", lambda request: None)])
     small.start()
     waiting = [http.client.HTTPConnection(small.address, timeout=30) for _ in range(2)]
@@ -247,3 +261,130 @@ def test_the_depth_of_json_can_be_set(depth: int, status: int) -> None:
     finally:
         connection.close()
         listener.close()
+
+
+@contextmanager
+def serving(*routes: Route, **options: Any) -> Iterator[HttpListener]:
+    listener = HttpListener("127.0.0.1", 0, routes, **options)
+    listener.start()
+    try:
+        yield listener
+    finally:
+        listener.close()
+
+
+def connect(listener: HttpListener, sent: bytes = b"") -> socket.socket:
+    connection = socket.create_connection(("127.0.0.1", int(listener.address.rpartition(":")[2])), timeout=20)
+    connection.sendall(sent)
+    return connection
+
+
+def read_all(connection: socket.socket) -> bytes:
+    with connection, connection.makefile("rb") as file:
+        return file.read()
+
+
+GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    ("sent", "status"),
+    [
+        (b"", b""),
+        (GET[:20], b""),
+        (GET + GET[:20], b"200"),
+        (b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", b"408"),
+    ],
+)
+def test_an_inactive_client_is_disconnected(monkeypatch: pytest.MonkeyPatch, sent: bytes, status: bytes) -> None:
+    monkeypatch.setattr(http_server, "INACTIVITY_S", 0.3)
+    with serving(route("GET", "/", lambda request: 1), route("POST", "/", _echo), keep_alive=True) as listener:
+        assert read_all(connect(listener, sent))[9:12] == status
+
+
+def test_a_slow_handler_is_not_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_server, "INACTIVITY_S", 0.3)
+    with serving(route("GET", "/", lambda request: time.sleep(1))) as listener:
+        assert ask(listener, "GET", "/")[0] == 200
+
+
+def test_a_client_that_does_not_read_loses_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_server, "INACTIVITY_S", 1)
+    monkeypatch.setattr(http_server, "REQUESTS_MAX", 1)
+    large = bytes(range(256)) * 100_000
+    with serving(route("GET", "/", lambda request: Reply(large, content_type="a/b")), keep_alive=True) as listener:
+        stalled = connect(listener, GET)
+        assert stalled.recv(12) == b"HTTP/1.1 200"
+        assert ask(listener, "GET", "/")[1] == large
+        assert len(read_all(stalled)) < len(large)
+
+
+def test_blocking_handlers_run_concurrently() -> None:
+    together = threading.Barrier(REQUESTS_MAX, timeout=20)
+    listening = serving(route("GET", "/", lambda request: together.wait()), keep_alive=True)
+    with listening as listener, ThreadPoolExecutor(REQUESTS_MAX) as pool:
+        arrivals = pool.map(lambda _: ask(listener, "GET", "/")[1], range(REQUESTS_MAX))
+        assert sorted(arrivals) == list(range(REQUESTS_MAX))
+
+
+def test_a_client_may_half_close_after_its_request() -> None:
+    with serving(route("GET", "/", lambda request: time.sleep(0.2) or "done"), keep_alive=True) as listener:
+        connection = connect(listener, GET)
+        connection.shutdown(socket.SHUT_WR)
+        assert read_all(connection).endswith(b'"done"')
+
+
+def test_close_lets_a_request_in_progress_finish() -> None:
+    entered = threading.Event()
+    with serving(route("GET", "/", lambda request: entered.set() or time.sleep(0.5) or "done")) as listener:
+        connection = connect(listener, GET)
+        assert entered.wait(20)
+    assert read_all(connection).endswith(b'"done"')
+    with pytest.raises(ConnectionRefusedError):
+        connect(listener)
+
+
+def test_a_stuck_handler_does_not_keep_the_process_alive() -> None:
+    program = f"""
+import socket, threading
+from moldau.worker import http, http_server
+http_server.SHUTDOWN_S = 0.1
+entered = threading.Event()
+stuck = http.route("GET", "/", lambda request: entered.set() or threading.Event().wait())
+listener = http_server.HttpListener("127.0.0.1", 0, [stuck])
+listener.start()
+connection = socket.create_connection(listener.address.split(":"))
+connection.sendall({GET!r})
+entered.wait()
+listener.close()
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_signal_handlers_and_logs_are_left_alone(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
+    before = signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)
+    with serving(route("GET", "/", lambda request: 1)) as listener:
+        assert ask(listener, "GET", "/", Connection="Upgrade", Upgrade="h2c")[:2] == (200, 1)
+        assert (
+            json.loads(read_all(connect(listener, b"nonsense\r\n\r\n")).partition(b"\r\n\r\n")[2])["error_code"] == 400
+        )
+        assert (signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)) == before
+    assert caplog.records == []
+
+
+def test_a_port_in_use_is_an_error_before_start(listener: HttpListener) -> None:
+    with pytest.raises(OSError, match=r"Address already in use$"):
+        HttpListener("127.0.0.1", int(listener.address.rpartition(":")[2]), [])
+
+
+def test_a_renewed_certificate_is_used_for_the_next_connection(tmp_path: Path) -> None:
+    file = tmp_path / "both.pem"
+    pairs = issued("first", "localhost"), issued("the second", "localhost")
+    file.write_bytes(pairs[0].key + pairs[0].certificate)
+    with serving(tls=Certificate(str(file)).context) as listener:
+        for pair in pairs:
+            file.write_bytes(pair.key + pair.certificate)
+            shown = ssl.get_server_certificate(("127.0.0.1", int(listener.address.rpartition(":")[2])), timeout=20)
+            assert shown.split() == pair.certificate.decode().split()
