@@ -28,9 +28,9 @@ from moldau.connect.settings import BadSettings, Secret, Setting, declared
 from moldau.connect.tasks import State, Task
 from moldau.connect.worker import AlreadyThere, Running, UnknownConnector, Worker
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
 from moldau.worker import loggers
 from moldau.worker.http import Handler, Refused, Reply, Request, Route, route
-from moldau.worker.metrics import CONTENT_TYPE, Metrics, Sample
 
 _TYPES = {str: "STRING", int: "LONG", float: "DOUBLE", bool: "BOOLEAN", list[str]: "LIST", Secret: "PASSWORD"}
 
@@ -325,7 +325,7 @@ def _value(name: str, value: str | None, problems: dict[str, str]) -> dict[str, 
     return {"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": True}
 
 
-def _metrics(worker: Worker) -> Metrics:
+def _metrics(worker: Worker) -> Gauges:
     def tasks() -> Iterator[tuple[dict[str, str], Task]]:
         for name, running in worker.connectors.items():
             for index, task in enumerate(running.tasks):
@@ -334,15 +334,15 @@ def _metrics(worker: Worker) -> Metrics:
     def each(read: Callable[[Task], int]) -> Callable[[], Iterator[Sample]]:
         return lambda: (Sample(labels, read(task)) for labels, task in tasks())
 
-    metrics = Metrics()
+    metrics = Gauges()
     for name, text, read in (
         ("records", "Records stored in topics, or in the target.", lambda task: task.records),
         ("skipped_records", "Records passed over because of errors.tolerance.", lambda task: task.skipped),
         ("restarts", "Starts after a failure.", lambda task: task.restarts),
         ("running", "1 while the task runs.", lambda task: int(task.state is State.RUNNING)),
     ):
-        metrics.gauge(f"moldau_connect_{name}", text, each(read))
-    metrics.gauge(
+        metrics.add(f"moldau_connect_{name}", text, each(read))
+    metrics.add(
         "moldau_connect_events",
         "What connectors count themselves.",
         lambda: (Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in task.counts.items()),

@@ -16,6 +16,8 @@ from functools import partial
 from typing import Any
 
 from moldau import __version__
+from moldau.core.base.prometheus import CONTENT_TYPE as METRICS
+from moldau.core.base.prometheus import Gauges, Sample
 from moldau.registry.access import Access
 from moldau.registry.errors import Refusal
 from moldau.registry.formats import KINDS
@@ -26,8 +28,6 @@ from moldau.registry.rest.changing import Changes
 from moldau.registry.subjects import DEFAULT
 from moldau.registry.topic import SchemasTopic
 from moldau.worker.http import Handler, Reply, Request, Route, route
-from moldau.worker.metrics import CONTENT_TYPE as METRICS
-from moldau.worker.metrics import Metrics, Sample
 
 ASK_FOR_LOGIN = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
@@ -138,9 +138,9 @@ class RestApi:
         }
         return Reply(body, 200 if ok else 503)
 
-    def _new_metrics(self) -> Metrics:
+    def _new_metrics(self) -> Gauges:
         """Served without a login, so they have no labels."""
-        metrics = Metrics()
+        metrics = Gauges()
         gauges: list[tuple[str, str, Callable[[], int]]] = [
             ("leads", "1 while this registry writes.", lambda: self._leadership.leads),
             ("read_only", "1 while nothing can be written.", lambda: bool(self._leadership.read_only)),
@@ -148,7 +148,7 @@ class RestApi:
             ("position", "The offset up to which the topic was read.", lambda: self._topic.position),
         ]
         for name, text, read in gauges:
-            metrics.gauge(f"moldau_registry_{name}", text, partial(_sample, read))
+            metrics.add(f"moldau_registry_{name}", text, partial(_sample, read))
         return metrics
 
     def _id(self, _asked: Asked) -> Any:

@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 import polars as pl
 
+from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.engine import Engine
 from moldau.streams.formats import key_of, named_floats, stored_row
@@ -20,7 +21,6 @@ from moldau.streams.schema import Kind
 from moldau.streams.tables import Table
 from moldau.streams.topology import REDUCED
 from moldau.worker.http import Refused, Reply, Request, Route, route
-from moldau.worker.metrics import CONTENT_TYPE, Metrics, Sample
 
 MOST_ROWS = 10_000
 _NEVER = 1 << 62  # after every window
@@ -101,7 +101,7 @@ def _readable(row: Row) -> Row:
     return row
 
 
-def http_routes(engine: Callable[[], Engine | None], metrics: Metrics, peers: Peers | None = None) -> list[Route]:
+def http_routes(engine: Callable[[], Engine | None], metrics: Gauges, peers: Peers | None = None) -> list[Route]:
     """`/`, `/tables/NAME`, `/tables/NAME/KEY`, `/metrics`, and `/shares/NAME` for the program's other processes."""
 
     def running() -> Engine:
@@ -215,9 +215,9 @@ class TableQuery:
         return sorted(shares, key=lambda share: share.partitions)
 
 
-def counted(engine: Callable[[], Engine | None], program: str) -> Metrics:
+def counted(engine: Callable[[], Engine | None], program: str) -> Gauges:
     """The program's Prometheus metrics."""
-    metrics = Metrics()
+    metrics = Gauges()
 
     def fed() -> Iterator[Sample]:
         found = engine()
@@ -229,8 +229,8 @@ def counted(engine: Callable[[], Engine | None], program: str) -> Metrics:
         for reason, number in ({} if found is None else dict(found.dropped)).items():
             yield Sample({"program": program, "reason": reason}, number)
 
-    metrics.gauge("moldau_streams_records", "Records that were processed since the process began.", fed)
-    metrics.gauge("moldau_streams_dropped_records", "Records that were not processed since the process began.", dropped)
+    metrics.add("moldau_streams_records", "Records that were processed since the process began.", fed)
+    metrics.add("moldau_streams_dropped_records", "Records that were not processed since the process began.", dropped)
     return metrics
 
 

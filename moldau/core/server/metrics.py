@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.prometheus import Metric
 from moldau.core.metadata.image import NO_LEADER, PartitionImage
 from moldau.core.quorum.raft import Role
 from moldau.core.replication.conditional import ConditionalLog
@@ -23,7 +24,6 @@ from moldau.core.server.http import Piece
 from moldau.core.server.metrics_ages import Ages
 from moldau.core.server.metrics_counting import FetchCounts, LoopMeter, TopicFetches, quantiles
 from moldau.core.server.metrics_leaders import Leaders
-from moldau.core.server.metrics_text import Metric
 from moldau.security.acl import CLUSTER_NAME, Resource
 
 if TYPE_CHECKING:

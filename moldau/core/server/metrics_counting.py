@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.prometheus import Histogram
 from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.single_fetch import SingleFetched
-from moldau.core.server.metrics_text import Histogram
 
 E = TypeVar("E")
 

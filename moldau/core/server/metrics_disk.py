@@ -6,8 +6,8 @@ import os
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
+from moldau.core.base.prometheus import Histogram, Metric
 from moldau.core.server import metrics_names as names
-from moldau.core.server.metrics_text import Histogram, Metric
 
 if TYPE_CHECKING:
     from moldau.core.base.clock import Clock

@@ -9,12 +9,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
+from moldau.core.base.prometheus import escaped
 from moldau.core.coordinators.group.states import ConsumerGroupState, GroupState
 from moldau.core.server import metrics_names as names
 from moldau.core.server.http import Piece
 from moldau.core.server.metrics_ages import Position
 from moldau.core.server.metrics_leaders import Leaders, Place
-from moldau.core.server.metrics_text import escaped
 from moldau.security.acl import Resource
 
 if TYPE_CHECKING:

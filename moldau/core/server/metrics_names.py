@@ -6,7 +6,7 @@ Strimzi's) and kafka_exporter's (`kafka_topic_...`, `kafka_consumergroup_...`). 
 
 from __future__ import annotations
 
-from moldau.core.server.metrics_text import Metric
+from moldau.core.base.prometheus import Metric
 
 _T = ("topic",)
 _TP = ("topic", "partition")

@@ -10,8 +10,8 @@ import time
 from collections.abc import Iterator
 
 import moldau
+from moldau.core.base.prometheus import Histogram
 from moldau.core.server import metrics_names as names
-from moldau.core.server.metrics_text import Histogram
 
 # The Kafka release whose protocol and names these are.
 KAFKA = "4.3"

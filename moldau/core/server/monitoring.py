@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import moldau
+from moldau.core.base.prometheus import CONTENT_TYPE
 from moldau.core.metadata.image import NO_LEADER, ClusterImage
 from moldau.core.server import metrics_tls
 from moldau.core.server.authorizing.visibility import Visibility
@@ -24,7 +25,6 @@ from moldau.core.server.metrics import Exporter, Sources
 from moldau.core.server.metrics_counting import LoopMeter
 from moldau.core.server.metrics_disk import Disk
 from moldau.core.server.metrics_process import Process
-from moldau.core.server.metrics_text import CONTENT_TYPE
 from moldau.core.server.ticker import INTERVAL_MS
 from moldau.security.acl import Resource
 

@@ -12,10 +12,10 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.core.base.errors import ConfigError, StorageError
+from moldau.core.base.prometheus import CONTENT_TYPE
 from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, TopicImage
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.server import metrics_names
-from moldau.core.server.metrics_text import CONTENT_TYPE
 from moldau.core.server.monitoring import replica_behind
 from tests.support.admin import make_topic
 from tests.support.asks import new_topic, produce

@@ -1,12 +1,12 @@
-"""Prometheus' text format 0.0.4: what a metric is called and how its lines look. Pure.
+"""Writes Prometheus' text format 0.0.4 for the broker, Connect, streams and the registry. Pure.
 
-Lives here: declarations, escaping, histograms of whole numbers. Never here: where a number comes from.
 Source: https://prometheus.io/docs/instrumenting/exposition_formats/
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -47,8 +47,30 @@ def escaped(text: str) -> str:
     return text.translate(_LABEL_ESCAPES).encode("utf-8", "replace").decode()
 
 
+class Sample(NamedTuple):
+    labels: Mapping[str, str]
+    value: float
+
+
+class Gauges:
+    """Gauges whose samples are read at each scrape."""
+
+    def __init__(self) -> None:
+        self._readers: dict[Metric, Callable[[], Iterator[Sample]]] = {}
+
+    def add(self, name: str, help: str, read: Callable[[], Iterator[Sample]]) -> None:
+        self._readers[Metric(name, "gauge", (), help)] = read
+
+    def text(self) -> str:
+        lines = []
+        for metric, read in self._readers.items():
+            lines.append(metric.head())
+            lines += (metric._replace(labels=tuple(labels)).line(value, *labels.values()) for labels, value in read())
+        return "".join(lines)
+
+
 class Histogram:
-    """Counts of whole numbers by bucket, shown in seconds, of which each has `per_s`. `add` is three additions."""
+    """Counts integer durations by bucket and shows them in seconds; `per_s` is the number of units per second."""
 
     __slots__ = ("_bounds", "_counts", "_per_s", "_sum")
 

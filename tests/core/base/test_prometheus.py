@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from moldau.core.server.metrics_text import Histogram, Metric, labelled
+from moldau.core.base.prometheus import Gauges, Histogram, Metric, Sample, labelled
 from tests.support.scrape import Samples
 
 GAUGE = Metric("g", "gauge", ("a", "b"), "help, with \u00fcmlauts")
@@ -29,6 +29,15 @@ def test_what_is_not_unicode_does_not_break_the_page() -> None:
 
 def test_a_family_without_labels() -> None:
     assert Metric("c_total", "counter", (), "h").alone(3) == "# HELP c_total h\n# TYPE c_total counter\nc_total 3\n"
+
+
+def test_gauges_are_read_at_each_scrape() -> None:
+    samples = [Sample({}, 7)]
+    gauges = Gauges()
+    gauges.add("lag", "Records behind.", lambda: iter(samples))
+    assert gauges.text() == "# HELP lag Records behind.\n# TYPE lag gauge\nlag 7\n"
+    samples.append(Sample({"topic": 'a"b', "task": "0"}, 3))
+    assert gauges.text().endswith('lag 7\nlag{topic="a\\"b",task="0"} 3\n')
 
 
 def test_a_histogram_in_seconds() -> None:
