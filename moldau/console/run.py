@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import socket
 import sys
 from collections.abc import Callable, Sequence
 
@@ -14,10 +13,10 @@ from moldau.console.navigation import PAGES
 from moldau.console.site import Options, Site
 from moldau.console.targets import TOKEN, Target
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.worker.http_server import listen
 
 KEPT_S = 75  # longer than the keep-alive of proxies, which could otherwise reuse a closing connection
 SWITCH_S = 0.001  # a short GIL switch interval, so that background polling does not delay requests
-BACKLOG = 2048
 END_S = 3  # the time for responses in progress at shutdown
 
 Say = Callable[[str], None]
@@ -26,14 +25,9 @@ Say = Callable[[str], None]
 def run(targets: Sequence[Target], host: str, port: int, options: Options, say: Say) -> None:
     """Serve until SIGTERM or Ctrl-C. Raises ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := greeting(target, options))]
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    listening = socket.socket(family)
-    listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
-        listening.bind((host, port))
-        listening.listen(BACKLOG)  # before the ready line, so that its readers can connect at once
+        listening = listen(host, port)  # before the ready line, so that its readers can connect at once
     except OSError as error:
-        listening.close()
         raise ConfigError(f"the console cannot listen on {host}:{port}: {error.strerror or error}") from None
     site = Site(targets, options)
     config = uvicorn.Config(
