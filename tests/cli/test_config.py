@@ -61,7 +61,7 @@ def test_the_files_of_apache_kafka_are_fine(
     assert run(["config", "validate", str(path), "--no-environment"]) == Exit.OK
     said = capsys.readouterr().err
     assert "error" not in said
-    assert "num.network.threads is a setting of Kafka's that changes nothing" in said
+    assert "num.network.threads is a Kafka setting that has no effect" in said
 
 
 def test_everything_that_is_wrong_is_said_at_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

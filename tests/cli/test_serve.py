@@ -70,7 +70,7 @@ def test_listeners_may_be_several_and_named(started: list[Mapping[str, str]]) ->
 
 def test_what_is_passed_over_is_said(started: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["serve", "-X", "background.threads=3"]) == Exit.OK
-    assert capsys.readouterr().err.startswith("warning: -X background.threads: background.threads is a setting of")
+    assert capsys.readouterr().err.startswith("warning: -X background.threads: background.threads is a Kafka setting")
 
 
 def test_the_settings_document_themselves(started: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]) -> None:
