@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.client.trouble_watch import TroubleWatch
+from moldau.client.diagnosis import TroubleWatch
 
 # Diagnose the cluster after this long without an acknowledgement: librdkafka reports no error for a full disk.
 _LOOK_S = 3.0

@@ -22,7 +22,7 @@ from moldau.cli.topics import PARTITIONS
 from moldau.cli.without_group import matters_without_group
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
-from moldau.client.trouble_watch import TroubleWatch
+from moldau.client.diagnosis import TroubleWatch
 
 _BATCH = 1000
 _PAYLOAD = 1 << 20

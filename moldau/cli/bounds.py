@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 
 from moldau.cli.errors import CliError
 from moldau.cli.output import message
-from moldau.client.admin import Cluster, Key
+from moldau.client.admin import Cluster
+from moldau.client.model import Key
 
 _NAMED = 5
 # Kafka was first released in 2011. Epoch seconds and dates without dashes are far below this value.

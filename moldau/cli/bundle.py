@@ -202,7 +202,8 @@ def _settings(connection: Connection) -> Any:
 
 
 def _quorum(connection: Connection) -> Any:
-    from moldau.client.wire_admin import log_directories, quorum
+    from moldau.client.log_dirs import log_directories
+    from moldau.client.wire_admin import quorum
 
     return {"quorum": quorum(connection), "log_directories": log_directories(connection)}
 

@@ -118,7 +118,7 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
 @output_option
 def logdirs(connection: Connection, output: str) -> None:
     """List the log directories of every broker."""
-    from moldau.client.wire_admin import log_directories
+    from moldau.client.log_dirs import log_directories
 
     columns = ("broker", "path", "error", "partitions", "bytes", "usable_bytes", "total_bytes")
     emit_rows(output, columns, [asdict(each) for each in log_directories(connection)])
@@ -153,7 +153,7 @@ def quorum(connection: Connection, output: str) -> None:
 @output_option
 def apis(connection: Connection, output: str) -> None:
     """List the API versions that a broker supports."""
-    from moldau.client.wire_admin import served_apis
+    from moldau.client.features import served_apis
 
     rows = [asdict(each) for each in served_apis(connection)]
     emit_rows(output, ("key", "name", "min_version", "max_version"), rows)
@@ -191,7 +191,7 @@ cluster.add_command(downgrade)
 
 def _quorum(connection: Connection) -> Quorum | None:
     """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
-    from moldau.client.link import NotSpoken
+    from moldau.client.errors import NotSpoken
     from moldau.client.wire_admin import quorum as ask
 
     try:

@@ -13,9 +13,10 @@ from moldau.cli.cluster_nodes import NODE_ID
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import KEY_VALUE, connection_options, output_option
 from moldau.cli.output import emit_rows, message
-from moldau.client.broker_settings import BrokerSetting, alter_broker_settings, broker_settings
+from moldau.client.broker_settings import alter_broker_settings, broker_settings
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
+from moldau.client.model import Config
 from moldau.client.propagation import read_until
 from moldau.client.replication_throttle import RATES
 from moldau.client.wire import Brokers
@@ -102,7 +103,7 @@ def _changes(
     return setting, list(dict.fromkeys(removing))
 
 
-def _described(brokers: Brokers, ids: Collection[int]) -> dict[int, dict[str, BrokerSetting]]:
+def _described(brokers: Brokers, ids: Collection[int]) -> dict[int, dict[str, Config]]:
     """The settings of those brokers that respond: the default can be changed while one is down."""
     found = {}
     for id in sorted(ids):
@@ -115,14 +116,14 @@ def _wait_until_applied(brokers: Brokers, node: int | None, setting: dict[str, s
     """So that a `cluster config` right after this command shows the change."""
     source = CLUSTER_WIDE if node is None else OWN
 
-    def is_applied(settings: list[BrokerSetting]) -> bool:
+    def is_applied(settings: list[Config]) -> bool:
         now = {each.name: each.value for each in settings if each.source == source}
         return not now.keys() & removing and all(now.get(name, "") in (value, None) for name, value in setting.items())
 
     read_until(lambda: broker_settings(brokers, node), is_applied, _PROPAGATION_S)
 
 
-def _warn(before: dict[int, dict[str, BrokerSetting]], names: Collection[str], *, cluster_wide: bool) -> None:
+def _warn(before: dict[int, dict[str, Config]], names: Collection[str], *, cluster_wide: bool) -> None:
     """Warn about changes that brokers accept although they have no effect."""
     for name in names:
         entries = {id: settings[name] for id, settings in before.items() if name in settings}

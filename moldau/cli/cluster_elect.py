@@ -9,10 +9,10 @@ import click
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_rows, message
-from moldau.client import wire_topics
-from moldau.client.admin import Key, Partition
+from moldau.client.cluster_state import all_topics, describe_topic
 from moldau.client.config import Connection
 from moldau.client.elections import elect_leaders, needs_election
+from moldau.client.model import Key, Partition
 from moldau.client.propagation import read_until
 from moldau.client.wire import Brokers
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -77,7 +77,7 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
 
 
 def _partitions(brokers: Brokers, topic: str | None, index: int | None) -> dict[Key, Partition]:
-    topics = wire_topics.all_topics(brokers).values() if topic is None else [wire_topics.topic(brokers, topic)]
+    topics = all_topics(brokers).values() if topic is None else [describe_topic(brokers, topic)]
     found = {(each.name, part.id): part for each in topics for part in each.partitions if index in (None, part.id)}
     if index is not None and not found:
         hint = f"`moldau topic describe {topic}` lists its partitions"

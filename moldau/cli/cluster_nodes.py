@@ -10,9 +10,10 @@ import click
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options
 from moldau.cli.output import confirm, message
-from moldau.client.admin import Cluster, Partition
+from moldau.client.admin import Cluster
 from moldau.client.balancing import CannotPlace, plan
 from moldau.client.config import Connection
+from moldau.client.model import Partition
 from moldau.client.reassignments import confined_topics, destinations, reassign, under_way
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.options import INT_MAX
@@ -42,7 +43,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
       moldau cluster join --save node-2.properties
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
-    from moldau.client.cluster_nodes import nodes
+    from moldau.client.wire_admin import nodes
     from moldau.core.server.joining import Existing, next_id, settings_to_join
 
     found = nodes(connection)
@@ -73,8 +74,7 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     First reassigns its partitions to other brokers. If the node is running, stop it afterwards and run the command
     again to unregister it. Also works for a node that is permanently gone. It is safe to interrupt and repeat.
     """
-    from moldau.client.cluster_nodes import nodes, take_vote
-    from moldau.client.wire_admin import quorum, unregister_broker
+    from moldau.client.wire_admin import nodes, quorum, take_vote, unregister_broker
     from moldau.core.server.joining import vote_problem
 
     found = nodes(connection)

@@ -19,9 +19,9 @@ from moldau.client.admin import Cluster
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnosis import STEP_S, connect, disk_trouble, tls_problem
 from moldau.client.errors import Unreachable
+from moldau.client.log_dirs import log_directories
 from moldau.client.replica_health import DamagedReplica, compacted_topics, damaged_replicas, unclean_election_hint
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import log_directories
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,14 +14,12 @@ from moldau.cli.bounds import bounds_of, warn_of_early_time
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
-from moldau.client.admin import Cluster, Key, Member
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
+from moldau.client.model import Key, Member
 from moldau.client.reset import Bounds, Step, To, parse_target, parse_topics, partitions_of, plan, read_plan
 from moldau.core.base.text import decode_text
-
-if TYPE_CHECKING:
-    from moldau.client.wire_admin import ConsumerMember
 
 CONSUMER = "consumer"  # the type of KIP-848 groups
 UNKNOWN = "unknown"
@@ -38,7 +36,7 @@ def group() -> None:
 @output_option
 def list_groups(connection: Connection, output: str) -> None:
     """List consumer groups."""
-    from moldau.client.wire_admin import group_states
+    from moldau.client.group_state import group_states
 
     items = Cluster(connection).groups()
     # librdkafka has no names for some states of KIP-848 groups.
@@ -182,7 +180,7 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
     """Delete offsets of topics that a group no longer consumes."""
-    from moldau.client.wire_admin import delete_committed
+    from moldau.client.group_state import delete_committed
 
     try:
         wanted = parse_topics(given["topics"])
@@ -255,12 +253,13 @@ def _check_no_members(cluster: Cluster, name: str) -> None:
 
 def described(connection: Connection, cluster: Cluster, name: str) -> dict[str, Any]:
     """A group with its offsets, as `--output json` shows it. Raises NotFound."""
-    from moldau.client.wire_admin import consumer_group
+    from moldau.client.group_state import describe_group
 
     item = cluster.group(name)
-    own = consumer_group(connection, name) if item.kind == CONSUMER else None
+    if item.kind == CONSUMER:  # librdkafka omits the epochs and some states
+        item = describe_group(connection, name, CONSUMER)
     committed = cluster.committed(item.name)
-    owners = {key: member for member in item.members for key in member.assignment}
+    owners = item.owners
     keys = sorted(set(committed) | set(owners))
     ends = cluster.offsets(keys, latest=True)
     offsets = [
@@ -276,30 +275,29 @@ def described(connection: Connection, cluster: Cluster, name: str) -> dict[str, 
     ]
     return {
         "name": item.name,
-        "state": item.state if own is None else own.state,
+        "state": item.state,
         "type": item.kind,
         "assignor": item.assignor,
         "coordinator": item.coordinator,
-        "epoch": None if own is None else own.epoch,
-        "assignment_epoch": None if own is None else own.assignment_epoch,
-        "members": [_member(member, None if own is None else own.members.get(member.id)) for member in item.members],
+        "epoch": item.epoch,
+        "assignment_epoch": item.assignment_epoch,
+        "members": [_member(member) for member in item.members],
         "offsets": offsets,
         "lag": sum(row["lag"] for row in offsets if isinstance(row["lag"], int)),
     }
 
 
-def _member(member: Member, own: ConsumerMember | None) -> dict[str, Any]:
-    """A member as JSON. `own` holds the details that only KIP-848 groups have."""
+def _member(member: Member) -> dict[str, Any]:
     return {
         "member": member.id,
         "client_id": member.client_id,
         "host": member.host,
         "instance_id": member.instance_id,
-        "protocol": "classic" if own is None else own.protocol,
-        "epoch": None if own is None else own.epoch,
-        "pattern": None if own is None else own.pattern or None,
+        "protocol": "classic" if member.classic else CONSUMER,
+        "epoch": member.epoch,
+        "pattern": member.pattern,
         "assignment": [_text(key) for key in member.assignment],
-        "target": None if own is None else [_text(key) for key in own.target],
+        "target": None if member.target is None else [_text(key) for key in member.target],
     }
 
 

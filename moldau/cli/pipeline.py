@@ -24,8 +24,8 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.without_group import matters_without_group
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
+from moldau.client.diagnosis import TroubleWatch
 from moldau.client.headers import headers_of
-from moldau.client.trouble_watch import TroubleWatch
 from moldau.connect.files.positions import HEADER, Chunk, Position, position_header, position_of
 from moldau.core.base.files import OsFiles
 

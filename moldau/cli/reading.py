@@ -21,9 +21,9 @@ from moldau.cli.last import Key, last_offsets
 from moldau.cli.output import Troubles
 from moldau.cli.without_group import matters_without_group
 from moldau.client.config import Connection
+from moldau.client.diagnosis import TroubleWatch
 from moldau.client.errors import DiskTrouble, NotFound
 from moldau.client.start import From, Start, parse_start
-from moldau.client.trouble_watch import TroubleWatch
 
 # The most records per batch, and how long one poll blocks (which also delays Ctrl-C).
 _BATCH = 10_000

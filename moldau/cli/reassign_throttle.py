@@ -14,11 +14,12 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options
 from moldau.cli.output import message
 from moldau.client import replication_throttle as throttling
+from moldau.client.cluster_state import all_topics
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.reassignments import Key, Reassignment, under_way
+from moldau.client.model import Key
+from moldau.client.reassignments import Reassignment, under_way
 from moldau.client.wire import Brokers
-from moldau.client.wire_topics import all_topics
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.options import LONG_MAX
 

@@ -12,9 +12,10 @@ from moldau.cli.bounds import bounds_of, warn_of_early_time
 from moldau.cli.errors import CliError, Exit, kafka_error
 from moldau.cli.options import KEY_VALUE, client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
-from moldau.client.admin import Cluster, Config, Key, Topic
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
+from moldau.client.model import Config, Key, Topic
 from moldau.client.reset import parse_topics, partitions_of
 from moldau.client.start import From, Start, parse_start
 

@@ -16,8 +16,8 @@ from moldau.cli.acknowledgements import Acknowledgements
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.output import Troubles, message
 from moldau.client.config import Connection
+from moldau.client.diagnosis import TroubleWatch
 from moldau.client.errors import NotFound
-from moldau.client.trouble_watch import TroubleWatch
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
 _ANY_PARTITION = -1

@@ -1,15 +1,17 @@
-"""Questions and orders to a cluster, answered as plain values. Thin over confluent-kafka's AdminClient.
+"""The admin client for topics and groups: a thin wrapper of confluent-kafka's AdminClient that returns plain values.
 
-Every call waits for its answer, `Connection.timeout_s` at most, and asks again while a coordinator is
-loading or moving. What the cluster refuses comes out as KafkaException; what is not there as NotFound.
+Every call blocks for at most the connection's `timeout_s`, and retries while a coordinator is loading or moving.
+Rejections are raised as KafkaException, missing resources as NotFound.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any, TypeVar
 
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, TopicCollection, TopicPartition
@@ -26,11 +28,12 @@ from confluent_kafka.admin import (
 
 from moldau.client.config import Connection
 from moldau.client.denials import CLUSTER, GROUP, TOPIC, naming
+from moldau.client.diagnosis import TroubleWatch
 from moldau.client.errors import NotFound
+from moldau.client.model import Broker, Config, GroupState, Key, Member, Partition, Topic
 from moldau.client.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
-from moldau.client.trouble_watch import TroubleWatch
 from moldau.client.wire import Brokers
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 
 T = TypeVar("T")
@@ -38,7 +41,7 @@ T = TypeVar("T")
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR
 _RETRY = frozenset({14, 15, 16})
 _RETRY_S = 0.05
-# How often a call that waits looks for errors of the client.
+# How often a call that waits polls the client's errors.
 _CHECK_EVERY_S = 0.25
 _UNKNOWN_TOPIC = frozenset({3, 100})
 _GROUP_ID_NOT_FOUND = 69
@@ -50,91 +53,17 @@ _LATEST = OffsetSpec.latest()  # type: ignore[no-untyped-call]
 
 _URL_SAFE = str.maketrans("+/", "-_")
 
-Key = tuple[str, int]
-
-
-@dataclass(frozen=True, slots=True)
-class Partition:
-    """`leader` is -1 where there is none."""
-
-    id: int
-    leader: int
-    replicas: tuple[int, ...]
-    isr: tuple[int, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Topic:
-    name: str
-    id: str
-    internal: bool
-    partitions: tuple[Partition, ...]
-
-    @property
-    def replication_factor(self) -> int:
-        return max((len(partition.replicas) for partition in self.partitions), default=0)
-
-
-@dataclass(frozen=True, slots=True)
-class Config:
-    """One config of a topic. `source` in Kafka's words: DYNAMIC_TOPIC_CONFIG, DEFAULT_CONFIG and so on."""
-
-    name: str
-    value: str | None
-    source: str
-
-    @property
-    def own(self) -> bool:
-        """Whether it was set on the topic itself."""
-        return self.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.name
-
-
-@dataclass(frozen=True, slots=True)
-class Broker:
-    id: int
-    host: str
-    port: int
-    rack: str | None
-
 
 @dataclass(frozen=True, slots=True)
 class ClusterDescription:
-    """`controller`: in KRaft a broker that takes in what is for it, not the quorum's leader; -1 where there is none."""
+    """`controller` is -1 if there is none. In KRaft it is a broker that forwards requests, not the quorum's leader."""
 
     id: str
     controller: int
     brokers: tuple[Broker, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
-    id: str
-    client_id: str
-    host: str
-    instance_id: str | None
-    assignment: tuple[Key, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class GroupListing:
-    name: str
-    state: str
-    kind: str
-
-
-@dataclass(frozen=True, slots=True)
-class Group:
-    name: str
-    state: str
-    kind: str
-    assignor: str
-    coordinator: int
-    members: tuple[Member, ...]
-
-
 class Cluster:
-    """One cluster's admin side."""
-
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._timeout_s = connection.timeout_s
@@ -142,11 +71,10 @@ class Cluster:
         self._admin = connection.admin({"error_cb": self._watch})
 
     def id(self) -> str:
-        """The cluster's id."""
         return str(self._admin.list_topics(timeout=self._timeout_s).cluster_id or "")
 
     def topics(self, names: Sequence[str] | None = None) -> list[Topic]:
-        """The named topics, or all, by name. Raises NotFound for the first that is not there."""
+        """The named topics, or all of them sorted by name. Raises NotFound for the first one that is missing."""
         wanted = sorted(self._admin.list_topics(timeout=self._timeout_s).topics) if names is None else list(names)
         if not wanted:
             return []
@@ -157,11 +85,11 @@ class Cluster:
                 found.append(_topic(self._topic_result(name, future)))
             except NotFound:
                 if names is not None:
-                    raise  # else it was deleted after the list was made
+                    raise  # else it was deleted after it was listed
         return found
 
     def new_topics(self, names: Sequence[str]) -> list[Topic]:
-        """Topics that were just made: a broker of Apache Kafka hears of them a moment after the controller answered."""
+        """Wait for topics that were just created: brokers learn of them after the controller has responded."""
         deadline = time.monotonic() + self._timeout_s
         while True:
             try:
@@ -180,9 +108,9 @@ class Cluster:
         *,
         validate_only: bool = False,
     ) -> None:
-        """-1 partitions or replicas: what the broker has as default."""
-        new = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(configs))
-        with naming("create", TOPIC, name):
+        """-1 partitions or replicas means the broker's default."""
+        with _changing("create", name, *configs, *configs.values()):
+            new = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(configs))
             self._retried(lambda: self._admin.create_topics([new], validate_only=validate_only, **self._limits())[name])
 
     def create_replicated_topic(
@@ -201,7 +129,7 @@ class Cluster:
                     raise
 
     def _default_factor(self, name: str) -> int:
-        """What a dry run gives the topic, or -1. It needs no right on the cluster, but librdkafka hides its result."""
+        """The factor that a dry run reports, or -1. It needs no cluster ACL, but librdkafka hides its result."""
         if len(self.description().brokers) <= PREFERRED:
             return BROKER_DEFAULT
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
@@ -212,7 +140,7 @@ class Cluster:
             return BROKER_DEFAULT
 
     def delete_topic(self, name: str) -> None:
-        with naming("delete", TOPIC, name):
+        with _changing("delete", name):
             self._retried(lambda: self._admin.delete_topics([name], **self._limits())[name])
 
     def topic_configs(self, name: str) -> list[Config]:
@@ -224,15 +152,15 @@ class Cluster:
             return self._configs(ConfigResource(ResourceType.BROKER, str(node_id)))
 
     def alter_topic(
-        self, name: str, setting: Mapping[str, str], removing: Iterable[str], *, validate_only: bool
+        self, name: str, setting: Mapping[str, str], removing: Sequence[str], *, validate_only: bool
     ) -> None:
-        """Set some configs of a topic and take others back to their defaults."""
+        """Set some configs of a topic and reset others to their defaults."""
         resource = ConfigResource(ResourceType.TOPIC, name)
         for key, value in setting.items():
             resource.add_incremental_config(ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET))
         for key in removing:
             resource.add_incremental_config(ConfigEntry(key, None, incremental_operation=AlterConfigOpType.DELETE))
-        with naming("alter-configs", TOPIC, name):
+        with _changing("alter-configs", name, *setting, *setting.values(), *removing):
             self._retried(
                 lambda: self._admin.incremental_alter_configs(
                     [resource], validate_only=validate_only, request_timeout=self._timeout_s
@@ -240,15 +168,15 @@ class Cluster:
             )
 
     def add_partitions(self, name: str, total: int, *, validate_only: bool) -> None:
-        """Let a topic have `total` partitions."""
-        new = NewPartitions(name, total)
-        with naming("alter", TOPIC, name):
+        """Increase a topic's partition count to `total`."""
+        with _changing("alter", name):
+            new = NewPartitions(name, total)
             self._retried(
                 lambda: self._admin.create_partitions([new], validate_only=validate_only, **self._limits())[name]
             )
 
     def delete_records(self, before: Mapping[Key, int]) -> dict[Key, int]:
-        """Delete what is below an offset, -1 for everything there is; the first offset of each partition then."""
+        """Delete the records before an offset (-1: all). Returns the new log start offsets."""
         asked = [TopicPartition(topic, partition, offset) for (topic, partition), offset in before.items()]
         if not asked:
             return {}
@@ -256,13 +184,14 @@ class Cluster:
         return {(at.topic, at.partition): self._answer(future).low_watermark for at, future in answers.items()}
 
     def description(self) -> ClusterDescription:
-        """The brokers and which of them is the controller."""
         answer = self._retried(lambda: self._admin.describe_cluster(request_timeout=self._timeout_s))
-        nodes = tuple(sorted((Broker(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=_id))
+        nodes = tuple(
+            sorted((Broker(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=attrgetter("id"))
+        )
         return ClusterDescription(answer.cluster_id, answer.controller.id if answer.controller else -1, nodes)
 
     def offsets(self, partitions: Iterable[Key], *, latest: bool) -> dict[Key, int]:
-        """The first offset of each partition, or the offset after its last record. Leaderless ones are left out."""
+        """The log start offset or the end offset of each partition. Leaderless partitions are omitted."""
         spec: OffsetSpec = _LATEST if latest else _EARLIEST
         wanted = {TopicPartition(topic, partition): spec for topic, partition in partitions}
         if not wanted:
@@ -276,18 +205,18 @@ class Cluster:
                     raise
         return found
 
-    def groups(self) -> list[GroupListing]:
-        """Every group of every broker, by name. Raises the first error where a broker did not answer."""
+    def groups(self) -> list[GroupState]:
+        """Every group, sorted by name, without members. Raises the first error of any broker."""
         listing = self._retried(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
         if listing.errors:
             raise KafkaException(listing.errors[0])
         found = [
-            GroupListing(group.group_id, _lower_name(group.state), _lower_name(group.type)) for group in listing.valid
+            GroupState(group.group_id, _lower_name(group.state), _lower_name(group.type)) for group in listing.valid
         ]
         return sorted(found, key=lambda group: group.name)
 
-    def group(self, name: str) -> Group:
-        """Raises NotFound. Kafka answers for a group it never heard of as for a dead one."""
+    def group(self, name: str) -> GroupState:
+        """Raises NotFound. Older brokers report an unknown group as dead."""
         try:
             with naming("describe", GROUP, name):
                 answer = self._retried(
@@ -295,11 +224,11 @@ class Cluster:
                 )
         except KafkaException as error:
             if error.args[0].code() == _GROUP_ID_NOT_FOUND:
-                raise NotFound(f"group {name} is not there") from None
+                raise NotFound(f"group {name} does not exist") from None
             raise
         group = _group(answer)
         if group.state == "dead":
-            raise NotFound(f"group {name} is not there")
+            raise NotFound(f"group {name} does not exist")
         return group
 
     def committed(self, group: str) -> dict[Key, int]:
@@ -312,7 +241,7 @@ class Cluster:
         return {(item.topic, item.partition): item.offset for item in answer.topic_partitions if item.offset >= 0}
 
     def offsets_at(self, times: Mapping[Key, int]) -> dict[Key, int]:
-        """The first offset at or after a time (ms since 1970) in each partition; -1 where nothing is that new."""
+        """The first offset at or after a timestamp (ms) in each partition; -1 if no record is that new."""
         wanted = {TopicPartition(*key): OffsetSpec.for_timestamp(ms) for key, ms in times.items()}
         if not wanted:
             return {}
@@ -354,11 +283,11 @@ class Cluster:
                 return self._answer(future)
         except KafkaException as error:
             if error.args[0].code() in _UNKNOWN_TOPIC:
-                raise NotFound(f"topic {name} is not there") from None
+                raise NotFound(f"topic {name} does not exist") from None
             raise
 
     def _answer(self, future: Future[T]) -> T:
-        """The future's result. Raises AdvertisedUnreachable or DiskTrouble when waiting for it is in vain."""
+        """The future's result. Raises AdvertisedUnreachable or DiskTrouble if further waiting cannot help."""
         began_s = time.monotonic()
         while True:
             try:
@@ -368,7 +297,7 @@ class Cluster:
                 self._watch.check(time.monotonic() - began_s)
 
     def _retried(self, ask: Callable[[], Future[T]], check: Callable[[T], None] = lambda _: None) -> T:
-        """`check` raises the errors that an answer holds."""
+        """`check` raises the errors that a response contains."""
         began_s = time.monotonic()
         while True:
             try:
@@ -383,6 +312,20 @@ class Cluster:
             time.sleep(_RETRY_S)
 
 
+@contextmanager
+def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
+    """Guard a change to a topic: librdkafka truncates text at NUL, and raises ValueError for counts out of range."""
+    if any("\0" in text for text in (topic, *texts)):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "topic names and configs must not contain NUL characters")
+    try:
+        with naming(operation, TOPIC, topic):
+            yield
+    except UnicodeError:
+        raise
+    except ValueError as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+
+
 def _topic(answer: Any) -> Topic:
     partitions = tuple(
         Partition(
@@ -393,12 +336,12 @@ def _topic(answer: Any) -> Topic:
         )
         for part in sorted(answer.partitions, key=lambda part: part.id)
     )
-    # librdkafka prints ids in plain base64, Kafka in the kind that is safe in URLs.
+    # librdkafka prints ids in plain base64, Kafka in URL-safe base64.
     topic_id = str(answer.topic_id).translate(_URL_SAFE)
     return Topic(answer.name, topic_id, answer.is_internal, partitions)
 
 
-def _group(answer: Any) -> Group:
+def _group(answer: Any) -> GroupState:
     members = tuple(
         Member(
             id=member.member_id,
@@ -409,7 +352,7 @@ def _group(answer: Any) -> Group:
         )
         for member in answer.members
     )
-    return Group(
+    return GroupState(
         name=answer.group_id,
         state=_lower_name(answer.state),
         kind=_lower_name(answer.type),
@@ -423,7 +366,3 @@ def _lower_name(value: Any) -> str:
     """ConsumerGroupState.PREPARING_REBALANCING -> preparing-rebalancing"""
     name: str = value.name
     return name.lower().replace("_", "-")
-
-
-def _id(broker: Broker) -> int:
-    return broker.id

@@ -1,7 +1,7 @@
-"""One topic over the event loop: single batches appended, batches read, by our own Produce and Fetch requests.
+"""An asyncio client for one topic, in our own codec: appends single batches and fetches batches.
 
-For the event store, whose append is one request with one batch. Nothing is sent again here, since only the caller knows
-whether that is safe. Never here: groups, producer ids, what is in a record.
+It serves the event store, whose append is one request with one batch. It never retries, because only the caller knows
+whether that is safe.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from moldau.client.async_link import AsyncLink
 from moldau.client.committed import visible
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NotFound, Unreachable
+from moldau.client.model import EARLIEST, LATEST, Address
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.batch import RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -33,8 +34,6 @@ from moldau.core.protocol.messages.produce import (
 )
 
 ALL = -1
-LATEST = -1
-EARLIEST = -2
 READ_COMMITTED = 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
@@ -42,19 +41,17 @@ NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is a
 
 R = TypeVar("R")
 
-Address = tuple[str, int]
-
 
 class MadeAgain(MoldauError):
-    """Another topic has the name now."""
+    """The topic was deleted and recreated."""
 
 
 class Fetched(NamedTuple):
-    """What one answer holds: batches of users, the first of which may begin before what was asked for."""
+    """The data batches of one response. The first may start before the requested offset."""
 
     batches: list[RecordBatch]
     next_offset: int
-    end_offset: int  # behind all that is acknowledged; what follows an open transaction can be read once that ends
+    end_offset: int  # the high watermark; records after an open transaction are readable once it ends
     start_offset: int  # of the log
 
 
@@ -64,7 +61,7 @@ class Leader(NamedTuple):
 
 
 class AsyncTopic:
-    """See the module. `open` first; then one call at a time, or many."""
+    """Call `open` first. Calls may then be concurrent."""
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.name = name
@@ -72,7 +69,7 @@ class AsyncTopic:
         self.leaders: list[Leader | None] = []
         self.brokers: list[Address] = []
         self._connection = connection
-        # By address; those on which answers are waited for, by partition too: answers come in the order of requests.
+        # By address. Long polls get one connection per partition, because responses arrive in request order.
         self._links: dict[tuple[Address, int], AsyncLink] = {}
         self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncLink]] = {}
         self._in_flight: Counter[tuple[int, Address]] = Counter()  # by partition and presumed leader
@@ -80,7 +77,7 @@ class AsyncTopic:
         self._responsive: Address | None = None  # the broker that responded last
 
     async def open(self) -> None:
-        """Ask who leads the partitions. Raises NotFound, MadeAgain, Unreachable, LoginFailed, KafkaError."""
+        """Fetch the partitions' leaders. Raises NotFound, TopicRecreated, Unreachable, LoginFailed, KafkaError."""
         await self._refresh(self._responsive)
 
     async def _refresh(self, first: Address | None) -> None:
@@ -93,7 +90,7 @@ class AsyncTopic:
         if topic.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):
             raise KafkaError(code := ErrorCode(topic.error_code), f"topic {self.name}: {code.name}")
         if topic.topic_id != self.id and any(self.id):
-            raise MadeAgain(f"The topic {self.name} was deleted and made again: its offsets mean other records now")
+            raise MadeAgain(f"The topic {self.name} was deleted and recreated: its offsets now refer to other records")
         self.id = topic.topic_id
         self.brokers = list(nodes.values())
         known, self.leaders = dict(enumerate(self.leaders)), [None] * len(topic.partitions)
@@ -105,7 +102,7 @@ class AsyncTopic:
                 self.leaders[part.partition_index] = Leader(nodes[part.leader_id], part.leader_epoch)
 
     async def ask_controller(self, request: Any, response: type[R]) -> R:
-        """Ask the broker that changes topics. Raises Unreachable, LoginFailed, KafkaError."""
+        """Send a request to the controller that Metadata names. Raises Unreachable, LoginFailed, KafkaError."""
         answer = await self.ask_any(MetadataRequest([]), MetadataResponse)
         nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
         if answer.controller_id not in nodes:
@@ -142,7 +139,7 @@ class AsyncTopic:
             for task in asked:
                 task.cancel()
                 task.add_done_callback(_discard_outcome)
-        raise problem or Unreachable("no bootstrap server was named")
+        raise problem or Unreachable("no bootstrap server is configured")
 
     async def _ask(self, address: Address, request: Any, response: type[R]) -> R:
         return await (await self._link(address)).ask(request, response)
@@ -187,7 +184,7 @@ class AsyncTopic:
             return await link.ask(request, response, wait_s)
         except Unreachable:
             if self.leaders[partition] == leader:
-                self.leaders[partition] = None  # another one may lead by now
+                self.leaders[partition] = None  # another broker may lead by now
             raise
         finally:
             self._in_flight[key] -= 1
@@ -217,9 +214,9 @@ class AsyncTopic:
             link.close()
 
     async def append(self, partition: int, batch: bytes) -> int:
-        """Append one batch with acks=all; its base offset.
+        """Append one batch with acks=all and return its base offset.
 
-        Raises KafkaError where it was refused. After Unreachable it may be in the log or not.
+        Raises KafkaError if it was rejected. After Unreachable it may or may not be in the log.
         """
         leader = await self._leader(partition)
         data = TopicProduceData(self.name, self.id, [PartitionProduceData(partition, batch)])
@@ -257,11 +254,11 @@ class AsyncTopic:
         return Fetched(seen, next_offset, data.high_watermark, data.log_start_offset)
 
     async def end(self, partition: int) -> int:
-        """The offset behind the last committed record that can be read. Raises Unreachable, KafkaError."""
+        """The last stable offset. Raises Unreachable, KafkaError."""
         return await self._offset(partition, LATEST)
 
     async def start(self, partition: int) -> int:
-        """The offset at which the log begins. Raises Unreachable, KafkaError."""
+        """The log start offset. Raises Unreachable, KafkaError."""
         return await self._offset(partition, EARLIEST)
 
     async def _offset(self, partition: int, when: int) -> int:
@@ -277,7 +274,7 @@ class AsyncTopic:
         return part.offset
 
     def _failed(self, partition: int, code: int) -> None:
-        if ErrorCode(code).retriable:  # another one may lead
+        if ErrorCode(code).retriable:  # another broker may lead
             self.leaders[partition] = None
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
-"""Which partitions should move so that brokers have equal shares: with as little copying as that takes. Pure.
+"""Plans a reassignment that balances replicas across brokers with as little copying as possible. Pure.
 
-First every partition gets the replicas that it is to have, in as many racks as possible. Then brokers with too many
-give some to those with few. At last the preferred leaders are spread, which copies nothing.
+First every partition gets its replicas, in as many racks as possible. Then replicas move from the fullest brokers to
+the emptiest. Finally the preferred leaders are spread, which copies nothing.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import count
 
-Key = tuple[str, int]
+from moldau.client.model import Key
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A partition, its replicas as they are, and as they should be: the one to lead first."""
+    """A partition's current and target replicas, preferred leader first."""
 
     topic: str
     partition: int
@@ -26,12 +26,12 @@ class Move:
 
     @property
     def copies(self) -> int:
-        """How many brokers have to get the partition first."""
+        """The number of brokers that have to copy the partition."""
         return len(set(self.after) - set(self.before))
 
 
 class CannotPlace(ValueError):
-    """There is no place for what is wanted; the text says why."""
+    """The replicas cannot be placed; the message says why."""
 
 
 def plan(
@@ -42,10 +42,10 @@ def plan(
     confined: Mapping[str, Collection[int]] | None = None,
     besides: Iterable[Sequence[int]] = (),
 ) -> list[Move]:
-    """What should move. `racks`: the brokers that are to have partitions, with their racks.
+    """The moves to make. `racks`: the target brokers and their racks. Raises CannotPlace.
 
-    `factor`: another number of replicas. `confined`: topics that only some brokers can have. `besides`: replicas of
-    partitions that stay as they are, and count. Raises CannotPlace.
+    `factor`: a new replication factor. `confined`: topics that only some brokers can host. `besides`: the replicas of
+    partitions that do not move but count as load.
     """
     return _Plan(partitions, racks, confined or {}, besides).made(factor)
 
@@ -90,14 +90,14 @@ class _Plan:
         return [broker for broker in self._racks if only is None or broker in only]
 
     def _fill(self, key: Key, factor: int) -> None:
-        """Give a partition the replicas that it lacks: from racks that have none first, then from who has least."""
+        """Add missing replicas: prefer unused racks, then the least loaded broker."""
         replicas = self._after[key]
         while len(replicas) < factor:
             free = [broker for broker in self._allowed(key) if broker not in replicas]
             if not free:
                 able = ", ".join(map(str, self._allowed(key))) or "none"
-                why = " (only these know its settings)" if key[0] in self._confined else ""
-                raise CannotPlace(f"{key[0]}-{key[1]} needs {factor} brokers, and these can have it: {able}{why}")
+                why = " (only these support its configs)" if key[0] in self._confined else ""
+                raise CannotPlace(f"{key[0]}-{key[1]} needs {factor} brokers, but only these can host it: {able}{why}")
             there = Counter(self._racks[replica] for replica in replicas)
             chosen = min(free, key=lambda broker: (there[self._racks[broker]], self._load[broker], broker))
             replicas.append(chosen)
@@ -119,7 +119,7 @@ class _Plan:
             self._load[taker] += 1
 
     def _level(self) -> None:
-        """Move replicas from who has most to who has least, while that brings them nearer to each other."""
+        """Move replicas from the most to the least loaded broker while that narrows the gap."""
         shares = _Shares(self._racks, self._after, self._may_go)
         moved = True
         while moved:
@@ -141,7 +141,7 @@ class _Plan:
                     break
 
     def _may_go(self, key: Key, giver: int, taker: int) -> bool:
-        """Whether a replica may go over without its partition being in fewer racks."""
+        """Whether a replica can move without reducing its partition's number of racks."""
         replicas = self._after[key]
         only = self._confined.get(key[0])
         if taker in replicas or (only is not None and taker not in only):
@@ -150,7 +150,7 @@ class _Plan:
         return self._racks[taker] not in others or self._racks[giver] in others
 
     def _spread_leaders(self) -> None:
-        """Who leads too much gives the first place to another replica, which has everything already."""
+        """Reorder replicas to even out the preferred leaders."""
         leads = self._leads
         leads.update(replicas[0] for replicas in self._after.values() if replicas)
         better = True
@@ -167,10 +167,10 @@ class _Plan:
 
 
 class _Shares:
-    """Which replicas each broker has, and which of them may go to another one.
+    """The replicas of each broker, and which of them can move to another broker.
 
-    Whether one may go changes only with the replicas of its partition. So one that may not is not looked at again
-    until then: there are as many of them as partitions.
+    That changes only with a partition's replicas, so a rejected candidate is not examined again until then. There can
+    be as many candidates as partitions.
     """
 
     def __init__(
@@ -179,15 +179,15 @@ class _Shares:
         self._replicas = replicas
         self._may_go = may_go
         self._came = count()
-        self._keys: dict[int, dict[Key, int]] = {broker: {} for broker in brokers}  # with a number, in their order
+        self._keys: dict[int, dict[Key, int]] = {broker: {} for broker in brokers}  # with their order of arrival
         for key, those in replicas.items():
             for broker in those:
                 self._keys[broker][key] = next(self._came)
-        # By giver and taker: a heap of those to be looked at.
+        # By giver and taker: a heap of candidates.
         self._left: dict[int, dict[int, list[tuple[int, Key]]]] = {broker: {} for broker in self._keys}
 
     def first(self, giver: int, taker: int) -> Key | None:
-        """The replica that came to `giver` before all others that may go to `taker`."""
+        """The oldest replica of `giver` that can move to `taker`."""
         keys = self._keys[giver]
         left = self._left[giver].get(taker)
         if left is None:
@@ -200,7 +200,7 @@ class _Shares:
         return None
 
     def moved(self, key: Key, giver: int, taker: int) -> None:
-        """A replica went over, after `replicas` says so."""
+        """Record a move, after `replicas` has been updated."""
         del self._keys[giver][key]
         self._keys[taker][key] = next(self._came)
         for broker in self._replicas[key]:

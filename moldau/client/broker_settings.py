@@ -1,19 +1,19 @@
-"""The settings of a broker as it tells them, and changes to those that need no restart. Over `wire`.
-
-Refusals come out as KafkaError.
-"""
+"""DescribeConfigs and IncrementalAlterConfigs in our own codec. Rejections are raised as KafkaError."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 
-from moldau.client.wire import Brokers, checked
-from moldau.client.wire_topics import SOURCES
+from moldau.client.errors import NotFound, checked
+from moldau.client.link import BrokerLink
+from moldau.client.model import Config
+from moldau.client.wire import Brokers
+from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResponse,
+    DescribeConfigsResult,
 )
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
@@ -22,48 +22,72 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsResponse,
 )
 
-BROKER = 4  # Kafka's number of the kind of resource
-EVERY_BROKER = ""
+TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 _SET, _DELETE = 0, 1
-DYNAMIC = frozenset({"DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"})
+TOPIC_SOURCE = 1
+_SOURCES = {
+    TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
+    2: "DYNAMIC_BROKER_CONFIG",
+    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    4: "STATIC_BROKER_CONFIG",
+    5: "DEFAULT_CONFIG",
+    6: "DYNAMIC_BROKER_LOGGER_CONFIG",
+    7: "DYNAMIC_CLIENT_METRICS_CONFIG",
+    8: "DYNAMIC_GROUP_CONFIG",
+}
 
 
-@dataclass(frozen=True, slots=True)
-class BrokerSetting:
-    """`value` is None for secrets. `source` in Kafka's words: STATIC_BROKER_CONFIG, DEFAULT_CONFIG and so on."""
+def describe_configs(
+    link: BrokerLink,
+    resource_type: int,
+    names: Iterable[str],
+    keys: Iterable[str] | None = None,
+    *,
+    details: bool = False,
+) -> list[DescribeConfigsResult]:
+    """All configs of the named resources, or only `keys`. The caller checks the error codes.
 
-    name: str
-    value: str | None
-    source: str
-    read_only: bool
-    sensitive: bool
-    documentation: str
-
-    @property
-    def is_default(self) -> bool:
-        return self.source == "DEFAULT_CONFIG"
-
-    @property
-    def is_dynamic(self) -> bool:
-        """Whether it was set while the broker ran, and can be taken back."""
-        return self.source in DYNAMIC
+    `details`: include the documentation and, for topics, the synonyms.
+    """
+    wanted = None if keys is None else list(keys)
+    request = DescribeConfigsRequest(
+        [DescribeConfigsResource(resource_type, name, wanted) for name in names],
+        include_synonyms=details and resource_type == TOPIC_RESOURCE,
+        include_documentation=details,
+    )
+    return link.ask(request, DescribeConfigsResponse).results
 
 
-def broker_settings(brokers: Brokers, node_id: int | None, names: Iterable[str] | None = None) -> list[BrokerSetting]:
-    """The settings of one broker, or with None the cluster-wide defaults, by name; all, or `names` of them."""
-    resource = EVERY_BROKER if node_id is None else str(node_id)
-    asked = DescribeConfigsResource(BROKER, resource, None if names is None else list(names))
-    request = DescribeConfigsRequest([asked], include_documentation=True)
-    link = brokers.any if node_id is None else brokers.node(node_id)
-    (answer,) = link.ask(request, DescribeConfigsResponse).results
-    checked(answer.error_code, answer.error_message)
-    return [
-        BrokerSetting(
-            *(each.name, each.value, SOURCES.get(each.config_source, "")),
-            *(each.read_only, each.is_sensitive, each.documentation or ""),
-        )
-        for each in sorted(answer.configs, key=lambda config: config.name)
-    ]
+def topic_settings(brokers: Brokers, name: str) -> list[Config]:
+    """Every config of a topic, sorted by name. Raises NotFound."""
+    (result,) = describe_configs(brokers.any, TOPIC_RESOURCE, [name], details=True)
+    if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        raise NotFound(f"topic {name} does not exist")
+    return _configs(result)
+
+
+def broker_settings(brokers: Brokers, node_id: int | None, names: Iterable[str] | None = None) -> list[Config]:
+    """The configs of one broker, or with None the cluster-wide defaults, sorted by name: all, or only `names`."""
+    link, resource = _broker_resource(brokers, node_id)
+    (result,) = describe_configs(link, BROKER_RESOURCE, [resource], names, details=True)
+    return _configs(result)
+
+
+def alter_configs(
+    link: BrokerLink,
+    resource_type: int,
+    name: str,
+    setting: Mapping[str, str],
+    removing: Iterable[str],
+    *,
+    validate_only: bool = False,
+) -> None:
+    """Set some configs of a resource and delete others."""
+    changes = [AlterableConfig(key, _SET, value) for key, value in setting.items()]
+    changes += [AlterableConfig(key, _DELETE, None) for key in removing]
+    request = IncrementalAlterConfigsRequest([AlterConfigsResource(resource_type, name, changes)], validate_only)
+    (result,) = link.ask(request, IncrementalAlterConfigsResponse).responses
+    checked(result.error_code, result.error_message)
 
 
 def alter_broker_settings(
@@ -74,11 +98,27 @@ def alter_broker_settings(
     *,
     validate_only: bool = False,
 ) -> None:
-    """Set or take back settings of one broker, or with None of all."""
-    changes = [AlterableConfig(name, _SET, value) for name, value in setting.items()]
-    changes += [AlterableConfig(name, _DELETE, None) for name in removing]
-    resource = AlterConfigsResource(BROKER, EVERY_BROKER if node_id is None else str(node_id), changes)
-    asked = brokers.any if node_id is None else brokers.node(node_id)
-    request = IncrementalAlterConfigsRequest([resource], validate_only)
-    (answer,) = asked.ask(request, IncrementalAlterConfigsResponse).responses
-    checked(answer.error_code, answer.error_message)
+    """Set or delete dynamic configs of one broker, or with None the cluster-wide defaults."""
+    link, resource = _broker_resource(brokers, node_id)
+    alter_configs(link, BROKER_RESOURCE, resource, setting, removing, validate_only=validate_only)
+
+
+def _broker_resource(brokers: Brokers, node_id: int | None) -> tuple[BrokerLink, str]:
+    """Only a broker itself handles requests for its configs."""
+    return (brokers.any, "") if node_id is None else (brokers.node(node_id), str(node_id))
+
+
+def _configs(result: DescribeConfigsResult) -> list[Config]:
+    checked(result.error_code, result.error_message)
+    found = []
+    for each in sorted(result.configs, key=lambda config: config.name):
+        inherited = (one for one in each.synonyms if one.source != TOPIC_SOURCE)
+        # A synonym in hours or minutes is not the default of a config in milliseconds.
+        default = next((one.value for one in inherited if not one.name.endswith((".hours", ".minutes"))), None)
+        if default is None and each.config_source != TOPIC_SOURCE:
+            default = each.value
+        source = _SOURCES.get(each.config_source, "")
+        found.append(
+            Config(each.name, each.value, source, default, each.read_only, each.is_sensitive, each.documentation or "")
+        )
+    return found

@@ -1,10 +1,8 @@
-"""Transactions of very many records, in our own codec: what differs between neighbours is their values only.
+"""A transactional producer in our own codec, for long runs of records that share a key.
 
-librdkafka takes a call and several objects for each record, which costs more than to read a line of a file. Here a
-batch is made in a few steps. There is nothing else to it: a failure of any kind ends this producer, and what was not
-committed is to be produced again by somebody with more patience. Blocking; for one thread.
-
-Lives here: partitions, batches, sequences, and the steps of a transaction. One record's bytes are `same_key.py`'s.
+It exists for speed: librdkafka needs a call and several objects per record, which costs more than reading a line of a
+file. Encoding whole batches makes such sources about twice as fast. It has no recovery: any failure ends it, and the
+caller produces the uncommitted records again with librdkafka. Blocking; not thread-safe.
 """
 
 from __future__ import annotations
@@ -16,9 +14,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from moldau.client.config import Connection
-from moldau.client.leaders import Address, Key, Leaders
-from moldau.client.link import Awaited, checked
-from moldau.client.login import can_log_in
+from moldau.client.errors import checked
+from moldau.client.leaders import Leaders
+from moldau.client.login import CONNECTION_SETTINGS, can_log_in
+from moldau.client.model import Address, Key
+from moldau.client.protocol_state import Awaited
 from moldau.client.same_key import MOST, SameKey
 from moldau.client.transactions import coordinator
 from moldau.client.wire import Brokers
@@ -41,45 +41,35 @@ from moldau.core.protocol.partitioner import partition_of
 
 R = TypeVar("R")
 
-BATCH_BYTES = 512 << 10  # a batch leaves when it has so much, before it is packed
+BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
 LINGER_S = 1.0  # or, when more is appended, if its first record is so old
-IN_FLIGHT = 5  # requests to one broker: more of an idempotent producer's are refused
-RECORD_BYTES = 1_000_000  # a larger value is refused, as librdkafka does
+IN_FLIGHT = 5  # requests per broker: the limit for an idempotent producer
+RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
 _ANSWER_S = 60.0
-_MAKING_S = 10.0  # for a topic that the cluster makes
+_MAKING_S = 10.0  # for automatic topic creation
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
 _FRESH_S = 300.0  # then the partitions are looked up again: there may be more
 _IDLE_S = 60.0  # then the connections may have been closed
-_KEYS = 1000  # that are remembered
+_KEYS = 1000  # cached keys
 _SEQUENCES = 1 << 31
 _ALL = -1  # acks
 
-# Versions whose rules are those of every cluster, whatever its transaction.version.
+# Request versions that behave the same under every transaction.version.
 _PRODUCE, _ADD, _END, _INIT = 9, 3, 3, 4
 
-# What passes by itself: of every request to the coordinator, while one is looked for, and while a topic is made.
+# Retriable errors: of any coordinator request, during coordinator lookup, and during topic creation.
 _PASSING = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
 _MOVED = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
 _MADE = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
 
-_OWN = frozenset({"bootstrap.servers", "client.id", "compression.type", "log_level", "security.protocol"})
-_LOGIN = frozenset({"sasl.mechanism", "sasl.mechanisms", "sasl.password", "sasl.username"})
-_TLS = frozenset(
-    {
-        *("enable.ssl.certificate.verification", "ssl.ca.location", "ssl.ca.pem", "ssl.certificate.location"),
-        *("ssl.certificate.pem", "ssl.endpoint.identification.algorithm", "ssl.key.location", "ssl.key.password"),
-        "ssl.key.pem",
-    }
-)
-
 
 def serves(settings: Mapping[str, Any]) -> bool:
-    """Whether this producer does all that librdkafka's `settings` ask for."""
-    return settings.keys() <= _OWN | _LOGIN | _TLS and can_log_in(settings)
+    """Whether this producer supports all of librdkafka's `settings`."""
+    return settings.keys() <= CONNECTION_SETTINGS | {"compression.type"} and can_log_in(settings)
 
 
 class _Batch:
-    """Records on their way to one partition."""
+    """The unsent records of one partition."""
 
     __slots__ = ("began_s", "count", "parts", "size")
 
@@ -90,9 +80,9 @@ class _Batch:
 
 
 class BulkProducer:
-    """See the module. `open`, then any number of `append`, each followed by more or by `commit`.
+    """Call `open`, then `append` and `commit` as often as needed.
 
-    Every call may raise MoldauError or OSError. Only `close` is to be called then.
+    Every call may raise MoldauError or OSError. After that, only `close` may be called.
     """
 
     def __init__(self, connection: Connection, transactional_id: str, timeout_ms: int) -> None:
@@ -109,11 +99,11 @@ class BulkProducer:
         self._places: dict[tuple[str, bytes], Key] = {}
         self._batches: dict[Key, _Batch] = {}
         self._sent: dict[Address, deque[Awaited]] = {}
-        self._joined: set[Key] = set()  # partitions that the transaction has
+        self._joined: set[Key] = set()  # partitions in the transaction
         self._known_s = self._used_s = time.monotonic()
 
     def open(self) -> None:
-        """Take the transactional id over: what was left open under it is aborted."""
+        """Initialize the transactional id, which aborts any transaction left open under it."""
 
         def begin() -> int:
             self._coordinator = coordinator(self._brokers, self._id)
@@ -149,7 +139,7 @@ class BulkProducer:
             self._send(place)
 
     def commit(self) -> None:
-        """Return once everything is stored and counts."""
+        """Flush all records and commit the transaction."""
         self._join(self._batches)
         for place in list(self._batches):
             self._send(place)
@@ -196,7 +186,7 @@ class BulkProducer:
         batch = self._batches.pop(place)
         leader = self._leaders.of(place)
         if leader is None:
-            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"nobody leads {place[0]}-{place[1]}")
+            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{place[0]}-{place[1]} has no leader")
         sequence = self._sequences.get(place, 0)
         self._sequences[place] = (sequence + batch.count) % _SEQUENCES
         packed = pack_batch(
@@ -215,7 +205,7 @@ class BulkProducer:
         self._used_s = time.monotonic()
 
     def _settle(self, address: Address, most: int) -> None:
-        """Wait until at most so many requests to a broker are without an answer."""
+        """Wait until at most `most` requests to a broker are in flight."""
         sent = self._sent.get(address)
         while sent and len(sent) > most:
             answer = self._leaders.link(address).receive(sent[0], ProduceResponse)
@@ -225,10 +215,10 @@ class BulkProducer:
                     checked(part.error_code, part.error_message)
 
     def _is_quiet(self) -> bool:
-        """Whether nothing is under way to a partition, once the answers came.
+        """Collect outstanding responses, and return whether no Produce request can still arrive at a broker.
 
-        What comes after the marker of an abort may stay open there for ever, or count with the next commit. Where that
-        cannot be ruled out, who opens the id next aborts, or the time-out: they refuse what is late.
+        A batch that arrives after the abort marker can hang forever, or become part of the next commit. If that is
+        possible, the abort is left to the id's next producer or to the timeout, which both fence late batches.
         """
         for address, sent in self._sent.items():
             while sent:
@@ -239,7 +229,7 @@ class BulkProducer:
                 sent.popleft()
         return True
 
-    # -- where they go
+    # -- partitioning
 
     def _place(self, topic: str, key: bytes) -> Key:
         """The partition of a key."""
@@ -259,7 +249,7 @@ class BulkProducer:
         return 0 if self._leaders.of((topic, 0)) is not None else ErrorCode.LEADER_NOT_AVAILABLE
 
     def _look_around(self) -> None:
-        """Between transactions: brokers close what is idle for long, and topics get more partitions."""
+        """Between transactions: reconnect, since brokers close idle connections, and look for added partitions."""
         now = time.monotonic()
         if now - self._used_s > _IDLE_S:
             self._leaders.close()
@@ -275,7 +265,7 @@ class BulkProducer:
     # -- the transaction
 
     def _join(self, places: Iterable[Key]) -> None:
-        """Tell the coordinator of partitions that the transaction is about to write to."""
+        """Add partitions to the transaction before writing to them."""
         new = [place for place in places if place not in self._joined]
         if not new:
             return
@@ -307,21 +297,20 @@ class BulkProducer:
         self._joined.clear()
 
     def _coordinate(self, request: Any, response: type[R], version: int) -> R:
-        link = self._brokers.node(self._coordinator)
-        return link.receive(link.send(request, version), response)
+        return self._brokers.node(self._coordinator).ask(request, response, version)
 
 
-def _patiently(ask: Callable[[], int], passing: Collection[int], longest_s: float = _ANSWER_S) -> None:
-    """Ask until the answer is none of what passes by itself. Raises KafkaError for any other error."""
+def _patiently(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _ANSWER_S) -> None:
+    """Retry while the error code is in `retriable`. Raises KafkaError for any other error."""
     deadline, wait_s = time.monotonic() + longest_s, _FIRST_WAIT_S
     while True:
         try:
             code = ask()
         except KafkaError as error:
             code = error.code
-            if code not in passing or time.monotonic() >= deadline:
+            if code not in retriable or time.monotonic() >= deadline:
                 raise
-        if code not in passing or time.monotonic() >= deadline:
+        if code not in retriable or time.monotonic() >= deadline:
             checked(code)
             return
         time.sleep(wait_s)

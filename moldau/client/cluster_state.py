@@ -1,6 +1,6 @@
-"""A cluster's brokers, topics and partitions in two requests, with what the asking user may do with them.
+"""Metadata and DescribeCluster in our own codec: brokers, topics and the user's authorized operations.
 
-For long-running processes that look at everything again and again. Refusals come out as KafkaError.
+Rejections are raised as KafkaError.
 """
 
 from __future__ import annotations
@@ -9,44 +9,27 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from moldau.client.admin import Broker, Partition
-from moldau.client.link import NotSpoken
-from moldau.client.wire import Brokers, checked
+from moldau.client.errors import NotFound, NotSpoken, checked
+from moldau.client.model import NOT_TOLD, Broker, Key, Partition, Topic, operation_names
+from moldau.client.wire import Brokers
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
-from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse, MetadataResponsePartition
-from moldau.security.acl import Operation
-
-Key = tuple[str, int]
-
-NOT_TOLD = -0x80000000
-
-
-def may(operations: int, operation: Operation) -> bool:
-    """Whether an answer's `authorized_operations` hold an operation. A broker that does not tell decides later."""
-    return operations == NOT_TOLD or bool(operations >> operation & 1)
-
-
-@dataclass(frozen=True, slots=True)
-class TopicState:
-    """`operations`: what the asking user may do, for `may`."""
-
-    name: str
-    id: str
-    internal: bool
-    partitions: tuple[Partition, ...]
-    operations: int = NOT_TOLD
+from moldau.core.protocol.messages.metadata import (
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+)
 
 
 @dataclass(frozen=True)
 class ClusterState:
-    """`fenced`: brokers that are registered and do not take part: they are away, starting or stopping."""
+    """`fenced`: registered brokers that are down, starting or stopping."""
 
     id: str
     controller: int
     brokers: tuple[Broker, ...]
-    topics: tuple[TopicState, ...]
+    topics: tuple[Topic, ...]
     fenced: frozenset[int] = frozenset()
     operations: int = NOT_TOLD
 
@@ -61,7 +44,7 @@ class ClusterState:
 
     @cached_property
     def missing(self) -> frozenset[int]:
-        """Brokers that should hold partitions or are registered, and are away."""
+        """Brokers that are registered or hold replicas, and are not alive."""
         named = {replica for _, part in self.partitions() for replica in part.replicas}
         return (self.fenced | named) - self.alive
 
@@ -72,46 +55,71 @@ class ClusterState:
 
 
 def cluster_state(brokers: Brokers) -> ClusterState:
-    """The state of everything that the user may see. Raises Unreachable, LoginFailed, KafkaError."""
-    asked = MetadataRequest(topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
-    answer = brokers.any.ask(asked, MetadataResponse)
-    checked(answer.error_code)
-    topics = [
-        TopicState(
-            topic.name or "",
-            uuid_text(topic.topic_id),
-            topic.is_internal,
-            tuple(map(_partition, sorted(topic.partitions, key=lambda part: part.partition_index))),
-            topic.topic_authorized_operations,
-        )
-        for topic in answer.topics
-        if topic.error_code in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE)
-    ]
-    fenced, operations = _registered(brokers)
+    """Everything that the user may describe. Raises Unreachable, LoginFailed, KafkaError."""
+    metadata = topic_metadata(brokers, None)
+    checked(metadata.error_code)
+    try:
+        cluster = describe_cluster(brokers, fenced=True)
+    except NotSpoken:  # an older broker
+        cluster = DescribeClusterResponse(cluster_authorized_operations=NOT_TOLD)
+    nodes = sorted(metadata.brokers, key=lambda node: node.node_id)
     return ClusterState(
-        answer.cluster_id or "",
-        answer.controller_id,
-        tuple(sorted((Broker(each.node_id, each.host, each.port, each.rack) for each in answer.brokers), key=_id)),
-        tuple(sorted(topics, key=lambda topic: topic.name)),
-        fenced,
-        operations,
+        metadata.cluster_id or "",
+        metadata.controller_id,
+        tuple(Broker(node.node_id, node.host, node.port, node.rack) for node in nodes),
+        _topics(metadata),
+        frozenset(each.broker_id for each in cluster.brokers if each.is_fenced),
+        cluster.cluster_authorized_operations,
     )
 
 
-def _registered(brokers: Brokers) -> tuple[frozenset[int], int]:
-    """The fenced brokers, and what may be done with the cluster. An older broker tells neither."""
-    asked = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=True)
-    try:
-        answer = brokers.any.ask(asked, DescribeClusterResponse)
-    except NotSpoken:
-        return frozenset(), NOT_TOLD
-    checked(answer.error_code, answer.error_message)
-    return frozenset(each.broker_id for each in answer.brokers if each.is_fenced), answer.cluster_authorized_operations
+def all_topics(brokers: Brokers) -> dict[str, Topic]:
+    """Every topic that the user may describe, sorted by name."""
+    return {topic.name: topic for topic in _topics(topic_metadata(brokers, None))}
 
 
-def _partition(part: MetadataResponsePartition) -> Partition:
-    return Partition(part.partition_index, part.leader_id, tuple(part.replica_nodes), tuple(part.isr_nodes))
+def describe_topic(brokers: Brokers, name: str) -> Topic:
+    """Raises NotFound."""
+    metadata = topic_metadata(brokers, name)
+    code = metadata.topics[0].error_code
+    if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
+        raise NotFound(f"topic {name} does not exist")
+    checked(code, f"topic {name}")
+    return _topics(metadata)[0]
 
 
-def _id(broker: Broker) -> int:
-    return broker.id
+def cluster_operations(brokers: Brokers) -> frozenset[str]:
+    """The user's authorized operations on the cluster: CREATE, ALTER, ..."""
+    return operation_names(describe_cluster(brokers).cluster_authorized_operations)
+
+
+def topic_metadata(brokers: Brokers, name: str | None) -> MetadataResponse:
+    """The metadata of one topic or of all, with authorized operations. Creates no topic."""
+    topics = None if name is None else [MetadataRequestTopic(name=name)]
+    request = MetadataRequest(topics, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
+    return brokers.any.ask(request, MetadataResponse)
+
+
+def describe_cluster(brokers: Brokers, *, fenced: bool = False) -> DescribeClusterResponse:
+    """`fenced`: include fenced brokers."""
+    request = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=fenced)
+    response = brokers.any.ask(request, DescribeClusterResponse)
+    checked(response.error_code, response.error_message)
+    return response
+
+
+def _topics(metadata: MetadataResponse) -> tuple[Topic, ...]:
+    return tuple(
+        Topic(
+            topic.name or "",
+            uuid_text(topic.topic_id),
+            topic.is_internal,
+            tuple(
+                Partition(part.partition_index, part.leader_id, tuple(part.replica_nodes), tuple(part.isr_nodes))
+                for part in sorted(topic.partitions, key=lambda part: part.partition_index)
+            ),
+            topic.topic_authorized_operations,
+        )
+        for topic in sorted(metadata.topics, key=lambda topic: topic.name or "")
+        if topic.error_code in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE)
+    )

@@ -1,7 +1,4 @@
-"""Which of a partition's fetched batches a reader may see. Pure: an answer's batches in, those to be read out.
-
-An answer in read_committed holds the batches of aborted transactions too, and names those transactions.
-"""
+"""Filters fetched batches for read_committed: a Fetch response includes aborted transactions, and lists them. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ _ABORT = 0
 
 
 def visible(batches: Iterable[RecordBatch], aborted: Sequence[AbortedTransaction]) -> Iterator[RecordBatch]:
-    """The batches with records of users, without those of `aborted` transactions."""
+    """The data batches, without control batches and `aborted` transactions."""
     to_come = deque(sorted(aborted, key=lambda each: each.first_offset))
     aborting: set[int] = set()
     for batch in batches:

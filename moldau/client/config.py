@@ -1,8 +1,7 @@
-"""Where the cluster is and how to talk to it: settings for confluent-kafka from what a user gave.
+"""Client configuration: a cluster's address and librdkafka's settings, from flags and Kafka's properties files.
 
-Settings files are those of Kafka's own tools (Java names); `from_java` turns what differs into librdkafka's
-names and leaves the rest alone. Clients are made here and nowhere else, so that they are all quiet, named
-and reachable in the same way.
+`from_java` translates the Java names that differ. All confluent-kafka clients are created here, so that they share
+their logging, client id and connection check.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ DEFAULT_PORT = 9092
 # librdkafka writes its own log lines to stderr; failures reach the user as errors instead. 0 is "emergencies only".
 _QUIET = {"log_level": "0"}
 
-# When no broker answers, librdkafka by default forgets all it knows and starts from the bootstrap servers. A
+# When no broker responds, librdkafka by default forgets all it knows and starts from the bootstrap servers. A
 # transaction's coordinators are then not looked for again: each call fails at its time-out, and sending offsets, which
 # has none, may never return. So the brokers are kept, and tried each second, as Java's client does.
 _TRANSACTIONAL = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 1000}
@@ -41,7 +40,7 @@ _RENAMED = {
     "sasl.oauthbearer.client.credentials.client.secret": "sasl.oauthbearer.client.secret",
 }
 
-# The same for PEM texts, which Java takes on one line too.
+# The same for PEM texts, which Java also accepts on one line.
 _PEM = {
     "ssl.keystore.certificate.chain": "ssl.certificate.pem",
     "ssl.keystore.key": "ssl.key.pem",
@@ -77,12 +76,12 @@ _JAVA_ONLY = frozenset(
         *("value.deserializer", "value.serializer"),
     }
 )
-_JAVAS_LOGIN = "sasl.login."  # how its clients renew what they log in with
+_JAVAS_LOGIN = "sasl.login."  # how Java clients refresh their credentials
 
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """A cluster as seen from here. `settings` are librdkafka's, `bootstrap.servers` among them."""
+    """How to reach a cluster. `settings` are librdkafka's and include `bootstrap.servers`."""
 
     bootstrap: str
     settings: Mapping[str, str]
@@ -97,9 +96,9 @@ class Connection:
         overrides: Mapping[str, str] | None = None,
         timeout_s: float = 10.0,
     ) -> Connection:
-        """`bootstrap` wins over the file's bootstrap.servers, that over `default`; `overrides` win over the file.
+        """Precedence: `bootstrap`, then `overrides`, then the file, then `default`.
 
-        Raises ValueError when the file's text is broken or asks for what librdkafka cannot do.
+        Raises ValueError if the file is malformed or needs something that librdkafka does not support.
         """
         settings = from_java(parse_properties(file))
         settings.update(overrides or {})
@@ -111,10 +110,10 @@ class Connection:
         return cls(servers, settings, timeout_s)
 
     def check(self) -> None:
-        """Raise unless one of the servers takes a connection and, where they are asked for, TLS and our login.
+        """Check that a bootstrap server accepts a connection and, if they are configured, TLS and the login.
 
-        One attempt is enough to know, while librdkafka repeats a refused one until the caller's time is over.
-        Raises NotListening, LoginFailed, KafkaError, Unreachable.
+        This fails at once, whereas librdkafka retries until the caller's timeout. Raises NotListening, LoginFailed,
+        KafkaError, Unreachable.
         """
         reasons = []
         deadline = time.monotonic() + self.timeout_s
@@ -122,7 +121,7 @@ class Connection:
         for left, server in zip(range(len(servers), 0, -1), servers, strict=True):
             address = split_address(server)
             try:
-                # One that swallows packets leaves some of the time to the next.
+                # A server that drops packets must leave time for the next.
                 socket.create_connection(address, max(0.1, deadline - time.monotonic()) / left).close()
             except OSError as error:
                 reasons.append(f"{server.strip()}: {error.strerror or error}")
@@ -135,16 +134,16 @@ class Connection:
         raise NotListening(f"no broker answers at {'; '.join(reasons)}")
 
     def admin(self, extra: Mapping[str, Any] | None = None) -> AdminClient:
-        """`extra`: settings and callbacks of the caller, weaker than the user's own."""
+        """`extra`: the caller's settings and callbacks. The user's settings override them."""
         from confluent_kafka.admin import AdminClient
 
         self.check()
         return AdminClient({**(extra or {}), **self._settings()})
 
     def refusal(self, timeout_s: float = 1.0) -> KafkaException | None:
-        """Why servers that take connections do not go on with ours, such as TLS or a login that only one side wants.
+        """librdkafka's first connection error, such as a TLS or SASL mismatch; None if it reports none.
 
-        The calls of confluent-kafka say no more than "transport failure" or "timed out". None where it heard nothing.
+        The calls of confluent-kafka only say "transport failure" or "timed out".
         """
         from confluent_kafka import KafkaError, KafkaException
         from confluent_kafka.admin import AdminClient
@@ -152,14 +151,14 @@ class Connection:
         heard: list[KafkaError] = []
         settings: dict[str, Any] = {**self._settings(), "error_cb": heard.append}
         client = AdminClient(settings)
-        # This one goes on to the addresses that the first server names, where others may stand in certificates.
+        # This request also connects to the advertised addresses, which the certificates may not name.
         client.describe_cluster(request_timeout=timeout_s).exception()
         client.poll(0)
         said = (error for error in heard if error.code() != KafkaError._ALL_BROKERS_DOWN)
         return next(map(KafkaException, said), None)
 
     def producer(self, extra: Mapping[str, Any]) -> Producer:
-        """`extra`: settings and callbacks of the caller, weaker than the user's own."""
+        """`extra`: the caller's settings and callbacks. The user's settings override them."""
         from confluent_kafka import Producer
 
         self.check()
@@ -167,14 +166,14 @@ class Connection:
         return Producer({**_TRANSACTIONAL, **settings} if "transactional.id" in settings else settings)
 
     def consumer(self, extra: Mapping[str, Any]) -> Consumer:
-        """`extra`: settings and callbacks of the caller, weaker than the user's own."""
+        """`extra`: the caller's settings and callbacks. The user's settings override them."""
         from confluent_kafka import Consumer
 
         self.check()
         return Consumer({**extra, **self._settings()})
 
     def _settings(self) -> dict[str, Any]:
-        """With a way to an access token that is given or in a file: librdkafka takes it from a function only."""
+        """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
         settings: dict[str, Any] = dict(self.settings)
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
             from moldau.client.access_token import access_token, is_in_file
@@ -185,14 +184,14 @@ class Connection:
 
 
 def with_hosts(servers: str) -> str:
-    """A port alone is one of this machine: resolvers read 30600 as the address 0.0.119.136."""
+    """A bare port means localhost: resolvers would read 30600 as the address 0.0.119.136."""
     return ",".join(
         f"{DEFAULT_HOST}:{each.strip()}" if each.strip().isdecimal() else each for each in servers.split(",")
     )
 
 
 def split_address(server: str) -> tuple[str, int]:
-    """`host:port`, `[::1]:port`, `host` or `port` -> (host, port). Raises NoAddress for what is none of them."""
+    """`host:port`, `[::1]:port`, `host` or `port` -> (host, port). Raises NoAddress for anything else."""
     text = with_hosts(server).strip().rpartition("://")[2]
     host, colon, port = text.rpartition(":")
     if not colon or text.endswith("]"):
@@ -205,7 +204,7 @@ def split_address(server: str) -> tuple[str, int]:
 
 def _may_be_host(name: str) -> bool:
     try:
-        name.encode("idna")  # as sockets do, which do not call what fails an OSError
+        name.encode("idna")  # sockets do this too, and its failure is not an OSError
     except UnicodeError:
         return False
     return True
@@ -232,9 +231,9 @@ def from_java(properties: Mapping[str, str]) -> dict[str, str]:
 
 
 def _oauth(properties: Mapping[str, str]) -> dict[str, str]:
-    """How a Java client comes to an access token: by the credentials of OAuth 2.0, which librdkafka knows too.
+    """A Java client's OAuth 2.0 client credentials as librdkafka settings.
 
-    They may stand alone: those of a connector go over those of its worker.
+    They may appear without the mechanism: a connector's settings override those of its worker.
     """
     options = _options(properties.get("sasl.jaas.config", ""))
     found = {name: options[option] for option, name in _OF_OAUTH.items() if option in options}

@@ -1,8 +1,6 @@
-"""Names the right that somebody lacks: a cluster and librdkafka say only that a topic or a group is denied.
+"""Adds the missing permission to librdkafka's authorization errors, in the syntax of `moldau acl create`.
 
-    Broker: Topic authorization failed: it takes describe on topic orders
-
-The words are those of `moldau acl create`. Never here: what else a cluster refuses.
+Broker: Topic authorization failed: requires describe on topic orders
 """
 
 from __future__ import annotations
@@ -24,21 +22,21 @@ _CODES = {
 
 
 def denial(error: KafkaError | None, operation: str, kind: str, name: str = "") -> KafkaException | None:
-    """What to raise where `error` is a denial of such a resource; None for everything else."""
+    """The exception to raise if `error` is an authorization failure for this resource type, else None."""
     if error is None:
         return None
     text = error.str() or error.name()
-    # What is fatal to a transactional producer has a code of librdkafka's own, and the cluster's in its text.
+    # A transactional producer's fatal errors have a librdkafka code, and the broker's code in their text.
     if error.code() != _CODES[kind] and _CODES[kind].name not in text:
         return None
     return KafkaException(
-        KafkaError(error.code(), f"{text.rstrip('.')}: it takes {operation} on {' '.join(filter(None, (kind, name)))}")
+        KafkaError(error.code(), f"{text.rstrip('.')}: requires {operation} on {' '.join(filter(None, (kind, name)))}")
     )
 
 
 @contextmanager
 def naming(operation: str, kind: str, name: str = "") -> Iterator[None]:
-    """Within it, denials of such a resource say which right they ask for."""
+    """Authorization failures for this resource type that are raised inside name the missing permission."""
     try:
         yield
     except KafkaException as error:

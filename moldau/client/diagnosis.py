@@ -1,8 +1,8 @@
-"""Why a cluster does not serve a client: the one diagnosis that every command shares.
+"""Finds out why a cluster does not serve a client. All commands share this diagnosis.
 
-librdkafka tries again for as long as it may and says "timed out" in the end. Here the usual causes are looked for, in
-the order in which a client meets them: no listener, a refused login, no active controller, an advertised address that
-cannot be reached from here or that the broker's certificate does not name, a full or failed disk.
+librdkafka retries until it reports a timeout. The usual causes are checked in the order in which a client meets them:
+no listener, a rejected login, no active controller, an advertised address that is unreachable or missing from the
+broker's certificate, a full or failed disk.
 """
 
 from __future__ import annotations
@@ -22,24 +22,27 @@ from moldau.client.errors import (
     TlsFailed,
 )
 from moldau.client.link import try_login
+from moldau.client.log_dirs import LogDirectory, log_directories
+from moldau.client.model import Address
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import NO_CONTROLLER, LogDirectory, log_directories, quorum
+from moldau.client.wire_admin import NO_CONTROLLER, quorum
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
-# No step waits longer: whoever asks has waited already.
+# The timeout of each step. It is short because the caller has already waited.
 STEP_S = 2.0
-# Enough to tell that a cluster gives addresses of another network.
+# Enough to detect a cluster that advertises addresses of another network.
 BROKERS_TRIED = 3
-# With less room than the largest batch that a topic takes by default, a disk counts as full.
+# A disk counts as full if it has less space than the default maximum batch size.
 FULL_BYTES = 1 << 20
+# No request to a healthy cluster takes longer.
+USUAL_WAIT_S = 2.0
 _WILDCARDS = frozenset({"", "0.0.0.0", "::"})
 
-Address = tuple[str, int]
 Dial = Callable[[str, int, float], str]
 
 
 def find_cause(connection: Connection) -> Exception | None:
-    """What keeps clients of this connection from being served, as an exception to raise; None if nothing is found."""
+    """The cause as an exception to raise, or None if nothing is found."""
     quick = replace(connection, timeout_s=min(connection.timeout_s, STEP_S))
     try:
         quick.check()
@@ -49,9 +52,11 @@ def find_cause(connection: Connection) -> Exception | None:
         with Brokers(quick) as brokers:
             nodes = brokers.nodes()
     except (MoldauError, OSError) as error:
-        # librdkafka knows more kinds of logins, and often the reason; but not why a server is silent.
+        # librdkafka supports more logins and often knows the reason, but not why a server is silent.
         refusal = None if isinstance(error, NoAnswer) else quick.refusal()
-        return refusal or NotServed(f"{connection.bootstrap} takes connections, and answers no request: {error}")
+        return refusal or NotServed(
+            f"{connection.bootstrap} accepts connections but does not respond to requests: {error}"
+        )
     # Without a controller, brokers that are down stay in the metadata, and would look like wrong addresses.
     return _quorum_trouble(quick) or advertised_trouble(quick, nodes) or _disk_trouble(quick)
 
@@ -70,10 +75,10 @@ def _quorum_trouble(connection: Connection) -> NoQuorum | None:
 
 
 def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | DiskTrouble | None:
-    """As `find_cause`, only for what more waiting does not mend.
+    """Like `find_cause`, but only for causes that waiting does not fix.
 
-    That is a disk that is full, or a cluster that answers while none of its brokers can be reached where it says. A
-    broker that is just starting again is no such cause.
+    These are a full disk, and a cluster that responds while none of its brokers is reachable at its advertised address.
+    A broker that is restarting is not such a cause.
     """
     quick = replace(connection, timeout_s=min(connection.timeout_s, STEP_S))
     try:
@@ -92,10 +97,10 @@ def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | DiskTr
 def advertised_trouble(
     connection: Connection, nodes: Mapping[int, Address], dial: Dial | None = None
 ) -> AdvertisedUnreachable | None:
-    """The first broker that cannot be reached from here at the address that it gives to clients."""
+    """The first broker that cannot be reached at its advertised address."""
     for node_id, (host, port) in sorted(nodes.items()):
         where = (
-            f"the cluster answers at {connection.bootstrap}, but broker {node_id} sends its clients to "
+            f"the cluster responds at {connection.bootstrap}, but broker {node_id} advertises "
             f"{host}:{port} (advertised.listeners)"
         )
         problem = (dial or connect)(host, port, connection.timeout_s)
@@ -108,20 +113,20 @@ def advertised_trouble(
 
 
 def connect(host: str, port: int, timeout_s: float) -> str:
-    """Why no connection opens, in words; empty when one does."""
+    """Why a TCP connection fails; empty if it succeeds."""
     if host in _WILDCARDS:
-        return "nobody can connect to a wildcard address"
+        return "clients cannot connect to a wildcard address"
     try:
         socket.create_connection((host, port), timeout=timeout_s).close()
     except socket.gaierror:
-        return "the name is not known here"
+        return "the host name cannot be resolved"
     except OSError as error:
         return (error.strerror or str(error)).lower()
     return ""
 
 
 def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float) -> str:
-    """Why TLS with a broker fails, in words; empty when it does not, or when `settings` ask for none."""
+    """Why the TLS handshake fails; empty if it succeeds or `settings` use no TLS."""
     if not settings.get("security.protocol", "").lower().endswith("ssl"):
         return ""
     try:
@@ -129,7 +134,7 @@ def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float)
     except TlsFailed as error:
         return str(error)
     except MoldauError:
-        pass  # the connection broke: that is no matter of the address
+        pass  # the connection broke: that is not a problem of the address
     return ""
 
 
@@ -137,11 +142,11 @@ def _disk_trouble(connection: Connection) -> DiskTrouble | None:
     try:
         return disk_trouble(log_directories(connection))
     except (MoldauError, OSError):
-        return None  # who may not see the directories learns nothing of them
+        return None  # the user may not describe the log directories
 
 
 def disk_trouble(directories: Sequence[LogDirectory]) -> DiskTrouble | None:
-    """The first log directory that takes no records. Apache Kafka and Moldau say how much room is left."""
+    """The first log directory that is full or has failed."""
     for each in directories:
         where = f"log directory {each.path} of broker {each.broker}"
         if each.error:
@@ -149,3 +154,35 @@ def disk_trouble(directories: Sequence[LogDirectory]) -> DiskTrouble | None:
         if 0 <= each.usable_bytes < FULL_BYTES:
             return DiskTrouble(f"the disk is full: {each.usable_bytes // 1024} KiB are left for {where}")
     return None
+
+
+class TroubleWatch:
+    """Ends a wait that cannot succeed. Pass it to a client as `error_cb`, and call `check` regularly while waiting.
+
+    It costs a healthy client nothing: the cluster is probed only after an error or a long wait.
+    """
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._had_error = False  # an error since the last call of `check`
+        self._probed = False  # during this long wait
+
+    def __call__(self, error: object) -> None:  # noqa: ARG002 - any error triggers a probe
+        self._had_error = True
+
+    def check(self, waited_s: float = 0.0) -> None:
+        """Probe the cluster if the client had an error since the last call, and once during a long wait."""
+        long = waited_s > USUAL_WAIT_S
+        look = self._had_error or (long and not self._probed)
+        self._had_error, self._probed = False, long
+        if look:
+            self.look()
+
+    def look(self) -> None:
+        """Raise AdvertisedUnreachable or DiskTrouble if further waiting cannot help.
+
+        Call it directly if the client reports no errors: on a full disk librdkafka just retries.
+        """
+        cause = find_lasting_cause(self._connection)
+        if cause is not None:
+            raise cause

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from moldau.client.admin import Key, Partition
-from moldau.client.wire import Brokers, checked
+from moldau.client.errors import checked
+from moldau.client.model import Key, Partition
+from moldau.client.wire import Brokers
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
 

@@ -1,51 +1,48 @@
-"""What can go wrong on the client's side of the wire, beside confluent-kafka's own KafkaException."""
+"""The client layer's errors. Calls through confluent-kafka also raise its KafkaException."""
 
 from __future__ import annotations
 
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 
 class Unreachable(MoldauError):
-    """No broker answers at any of the addresses."""
+    """No broker responds at any of the addresses."""
 
 
 class NoAddress(Unreachable):
-    """What was given as a bootstrap server is no address."""
+    """A bootstrap server is not a valid address."""
 
 
 class NotListening(Unreachable):
-    """Nothing takes connections at the address, or at any of the bootstrap servers."""
+    """Nothing accepts connections at the address, or at any bootstrap server."""
 
 
 class NoAnswer(Unreachable):
-    """A request was sent, and nothing came back in time."""
+    """A request was sent, and no response arrived in time."""
 
 
 class NotServed(Unreachable):
-    """Something takes connections and answers no request: it wants TLS or a login, or it is no Kafka."""
+    """The server accepts connections but does not respond: it requires TLS or SASL, or is not a Kafka broker."""
 
 
 class AdvertisedUnreachable(Unreachable):
-    """The cluster answers, and sends its clients to an address where no connection opens from here."""
+    """The bootstrap server responds, but a broker's advertised address is unreachable."""
 
 
 class AdvertisedUntrusted(AdvertisedUnreachable):
-    """The cluster answers, and sends its clients to an address where TLS fails: mostly, the certificate lacks it."""
+    """TLS fails at a broker's advertised address, usually because its certificate does not name it."""
 
 
 class NotFound(MoldauError):
-    """The topic, partition or group is not there."""
+    """The topic, partition or group does not exist."""
 
 
 class LoginFailed(MoldauError):
-    """The client's side of TLS or SASL cannot go on; the text holds no secret."""
+    """TLS or SASL failed on the client's side. The message contains no secret."""
 
 
 class TlsFailed(LoginFailed):
-    """No TLS session with the broker.
-
-    `certain`: whether librdkafka, which has a TLS library and trusted certificates of its own, cannot do better.
-    """
+    """The TLS handshake failed. `certain`: librdkafka, with its own TLS library and CAs, would fail too."""
 
     def __init__(self, message: str, *, certain: bool = False) -> None:
         super().__init__(message)
@@ -53,7 +50,7 @@ class TlsFailed(LoginFailed):
 
 
 class DiskTrouble(MoldauError):
-    """A broker answers, and cannot write: a log directory is full or has failed."""
+    """A broker responds but cannot write: a log directory is full or has failed."""
 
 
 class NoQuorum(MoldauError):
@@ -61,3 +58,13 @@ class NoQuorum(MoldauError):
 
     def __init__(self, bootstrap: str) -> None:
         super().__init__(f"no quorum: a broker responds at {bootstrap}, but it reaches no active controller")
+
+
+class NotSpoken(MoldauError):
+    """The broker supports no version of the API that we know."""
+
+
+def checked(code: int, message: str | None = None) -> None:
+    """Raise KafkaError for a response's error code."""
+    if code:
+        raise KafkaError(ErrorCode(code), message)

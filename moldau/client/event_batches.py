@@ -1,13 +1,11 @@
-"""Record batches of events: what the event store appends, and what it reads back.
+"""The record batches that the event store appends and reads. Pure, and written for speed.
 
 An event is a record with its stream as the key, its JSON as the value, and these headers:
 
     moldau.type      the name of its type
-    moldau.version   the version that its stream is at afterwards
-    moldau.id        of the append; may be missing
-    traceparent      the span of the append, where there are traces
-
-Pure, and made for speed: an append is encoded and a million events are read by this.
+    moldau.version   the stream's version after this event
+    moldau.id        the id of the append; optional
+    traceparent      the span of the append, if tracing is on
 """
 
 from __future__ import annotations
@@ -87,7 +85,7 @@ def encode_events(
 
 
 def read_events(batch: RecordBatch) -> Iterator[Event]:
-    """The events of a batch. Raises CorruptData where a record is broken."""
+    """The events of a batch. Raises CorruptData for a malformed record."""
     data = bytes(batch.data()[HEADER_SIZE:])
     if batch.codec:
         data = decompress(batch.codec, data, MAX_DECOMPRESSED)

@@ -1,17 +1,20 @@
-"""The feature levels of a cluster, and changes to them. Rejections are raised as KafkaError."""
+"""A cluster's feature levels and API versions. Rejections are raised as KafkaError."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from moldau.client.wire import Brokers, checked
+from moldau.client.config import Connection
+from moldau.client.errors import checked
+from moldau.client.wire import Brokers
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.update_features import (
     FeatureUpdateKey,
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
+from moldau.core.protocol.registry import APIS
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
@@ -45,3 +48,21 @@ def update_features(
     checked(response.error_code, response.error_message)
     for result in response.results:  # before version 2, each feature has its own result
         checked(result.error_code, f"{result.feature}: {result.error_message}")
+
+
+@dataclass(frozen=True, slots=True)
+class ServedApi:
+    key: int
+    name: str
+    min_version: int
+    max_version: int
+
+
+def served_apis(connection: Connection) -> list[ServedApi]:
+    """The APIs that the first responding broker supports, sorted by key."""
+    with Brokers(connection) as brokers:
+        versions = brokers.any.versions()
+    return [
+        ServedApi(key, APIS[key].name if key in APIS else "", low, high)
+        for key, (low, high) in sorted(versions.items())
+    ]

@@ -1,9 +1,7 @@
-"""Bulk reading: whole record batches of many partitions, by our own Fetch requests.
+"""Bulk reading: fetches whole record batches of many partitions with our own codec.
 
-For readers that take records as columns or by the million; who owns which partition, and what is committed, stays
-with confluent-kafka. One request is always under way to each leader while the caller works on the last answer.
-
-Never here: what is in a record.
+For readers that process records as columns or by the million. Group membership and commits stay with confluent-kafka.
+One request to each leader is always in flight while the caller processes the last response.
 """
 
 from __future__ import annotations
@@ -15,9 +13,11 @@ from typing import NamedTuple
 
 from moldau.client.committed import visible
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable
-from moldau.client.leaders import Address, Key, Leader, Leaders
-from moldau.client.link import Awaited, BrokerLink, checked
+from moldau.client.errors import Unreachable, checked
+from moldau.client.leaders import Leader, Leaders
+from moldau.client.link import BrokerLink
+from moldau.client.model import Address, Key
+from moldau.client.protocol_state import Awaited
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.batch import Record, RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import (
@@ -34,12 +34,9 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 
-EARLIEST = -2
-LATEST = -1
-
 _RETRY_S = 0.1
 
-# The leader changed, or it does not know yet that it leads: ask who does, and go on.
+# The leader changed, or does not know yet that it leads: refresh the metadata and retry.
 _MOVED = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -57,7 +54,7 @@ _MOVED = frozenset(
 
 
 class OffsetOutOfRange(KafkaError):
-    """The log does not hold a position: retention deleted it, or the log became shorter."""
+    """The offset is not in the log: retention deleted it, or the log was truncated."""
 
     def __init__(self, key: Key, offset: int) -> None:
         super().__init__(ErrorCode.OFFSET_OUT_OF_RANGE, f"{key[0]}-{key[1]} has no offset {offset}")
@@ -66,14 +63,14 @@ class OffsetOutOfRange(KafkaError):
 
 
 class Part(NamedTuple):
-    """What one answer holds of one partition."""
+    """One partition's data from one Fetch response."""
 
     topic: str
     partition: int
     position: int  # the first batch may begin before it
     next_position: int
-    batches: list[RecordBatch]  # with records of users only; their checksums are right
-    end: int  # the last offset a reader of this isolation can get to, and one
+    batches: list[RecordBatch]  # data batches only, with verified checksums
+    end: int  # the last stable offset or the high watermark, by isolation level
 
     def records(self) -> Iterator[Record]:
         """Record by record, from `position` on. Raises CorruptData."""
@@ -92,9 +89,9 @@ class _Flight(NamedTuple):
 
 
 class BulkReader:
-    """Reads partitions from given positions on. For one thread. Use as a context manager.
+    """Reads partitions from given offsets. Not thread-safe. Use as a context manager.
 
-    `problem` says why nothing comes, while a broker is away: the reader goes on by itself when it is back.
+    While a broker is down, `problem` says why nothing arrives. The reader resumes by itself.
     """
 
     def __init__(
@@ -114,10 +111,10 @@ class BulkReader:
         self._min_bytes = min_bytes
         self._max_wait_ms = max_wait_ms
         self._positions: dict[Key, int] = {}
-        self._ends: dict[Key, int] = {}  # as of the last answer
+        self._ends: dict[Key, int] = {}  # as of the last response
         self._topic_ids: dict[str, bytes] = {}
         self._flights: dict[Address, _Flight] = {}
-        self._stale = True  # who leads has to be asked
+        self._stale = True  # the leaders must be refreshed
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
         self.problem = ""
@@ -136,11 +133,11 @@ class BulkReader:
 
     @property
     def positions(self) -> Mapping[Key, int]:
-        """The next offset of each partition that is read."""
+        """The next offset of each assigned partition."""
         return self._positions
 
     def seek(self, positions: Mapping[Key, int]) -> None:
-        """Read these partitions too, or from elsewhere. A position is an offset."""
+        """Add partitions, or move to other offsets."""
         self._stale = self._stale or any(self._leaders.of(key) is None for key in positions)
         self._positions.update(positions)
         for key in positions:
@@ -148,19 +145,19 @@ class BulkReader:
             self.empty_at_ms.pop(key, None)
 
     def forget(self, keys: Iterable[Key]) -> None:
-        """Read these partitions no more."""
+        """Stop reading these partitions."""
         for key in list(keys):
             self._positions.pop(key, None)
             self._ends.pop(key, None)
             self.empty_at_ms.pop(key, None)
 
     def keep_behind(self, ends: Mapping[Key, int]) -> bool:
-        """Forget the partitions that were read up to `ends`; whether others are left."""
+        """Stop reading the partitions that have reached `ends`. Returns whether any are left."""
         self.forget([key for key, position in self._positions.items() if position >= ends[key]])
         return bool(self._positions)
 
     def drained(self) -> set[Key]:
-        """The partitions of which everything was read, as of their last answers."""
+        """The partitions that were read to the end, as of their last responses."""
         return {key for key, end in self._ends.items() if self._positions[key] >= end}
 
     def partitions(self, topic: str) -> int:
@@ -169,14 +166,14 @@ class BulkReader:
         return self._leaders.partitions[topic]
 
     def topic_id(self, topic: str) -> bytes:
-        """The id of a topic that `offsets` or `read` was asked for; it changes when a topic is made again."""
+        """The id of a topic that `offsets` or `read` has used. It changes when the topic is recreated."""
         return next((leader.topic_id for leader in self._leaders.all(topic)), bytes(16))
 
     def offsets(self, keys: Iterable[Key], timestamp: int, *, with_open: bool = False) -> dict[Key, int]:
-        """The first offset at or after `timestamp` (ms), EARLIEST or LATEST, of each partition; -1 where there is none.
+        """The first offset at or after `timestamp` (ms, EARLIEST or LATEST) of each partition; -1 if there is none.
 
-        In read_committed LATEST is where the first open transaction begins; `with_open` gives the end behind it, which
-        `read` reaches when the transaction is over. Raises Unreachable, KafkaError.
+        In read_committed, LATEST is the last stable offset. `with_open` returns the high watermark instead, which
+        `read` reaches when the open transactions have ended. Raises Unreachable, KafkaError.
         """
         wanted = dict.fromkeys(keys)
         self._leaders.refresh({topic for topic, _ in [*wanted, *self._positions]})
@@ -190,22 +187,22 @@ class BulkReader:
         found: dict[Key, int] = {}
         for address, topics in asked.items():
             self._flights.pop(address, None)
-            self._leaders.drop(address)  # an answer may be under way on it
+            self._leaders.drop(address)  # it may have a request in flight
             isolation = 0 if with_open else self._isolation
             request = ListOffsetsRequest(
                 -1, isolation, [ListOffsetsTopic(name, parts) for name, parts in topics.items()]
             )
-            for answer in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
-                for each in answer.partitions:
-                    checked(each.error_code, f"{answer.name}-{each.partition_index}")
-                    found[answer.name, each.partition_index] = each.offset
+            for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
+                for each in response.partitions:
+                    checked(each.error_code, f"{response.name}-{each.partition_index}")
+                    found[response.name, each.partition_index] = each.offset
         return found
 
     def read(self, timeout_s: float) -> list[Part]:
-        """What has come, or nothing after `timeout_s`.
+        """The data that has arrived, or nothing after `timeout_s`.
 
-        Raises OffsetOutOfRange, CorruptData, LoginFailed, and KafkaError for what waiting does not mend: a topic that
-        was deleted, or made again under its name, or that is not to be read.
+        Raises OffsetOutOfRange, CorruptData, LoginFailed, and KafkaError for what a retry does not fix: a topic that
+        was deleted or recreated, or missing authorization.
         """
         deadline = time.monotonic() + timeout_s
         while True:
@@ -217,7 +214,7 @@ class BulkReader:
                 parts = self._receive(max(0.0, deadline - time.monotonic()))
                 if parts:
                     self.problem = ""
-                    self._send()  # the next answers come while the caller works
+                    self._send()  # the next responses arrive while the caller works
                     return parts
             except Unreachable as error:
                 self.problem = str(error)
@@ -230,7 +227,7 @@ class BulkReader:
         self._retry_at = time.monotonic() + _RETRY_S
 
     def _send(self) -> None:
-        """One request to each leader that has none."""
+        """Send a request to each leader that has none in flight."""
         if not self._positions or time.monotonic() < self._retry_at:
             return
         if self._stale:
@@ -259,8 +256,8 @@ class BulkReader:
         for key in self._positions:
             leader = self._leaders.of(key)
             if leader is not None and self._topic_ids.setdefault(key[0], leader.topic_id) != leader.topic_id:
-                # Its offsets mean other records there.
-                raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic {key[0]} was deleted and made again")
+                # The same offsets now refer to other records.
+                raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic {key[0]} was deleted and recreated")
         self._stale = False
 
     def _request(self, partitions: list[tuple[Key, Leader]]) -> FetchRequest:
@@ -280,7 +277,7 @@ class BulkReader:
         )
 
     def _receive(self, timeout_s: float) -> list[Part]:
-        """The answers that have come; waits for the first of them."""
+        """Wait for the first response, and process all that have arrived."""
         if not self._flights:
             time.sleep(min(timeout_s, _RETRY_S))
             return []
@@ -290,15 +287,15 @@ class BulkReader:
         for link in ready:
             flight = self._flights.pop(links[link])
             try:
-                answer = link.receive(flight.awaited, FetchResponse)
+                response = link.receive(flight.awaited, FetchResponse)
             except Unreachable:
                 self._leaders.drop(links[link])
                 if not parts:
                     raise
                 self._stale = True
                 continue
-            checked(answer.error_code)
-            for topic in answer.responses:
+            checked(response.error_code)
+            for topic in response.responses:
                 name = topic.topic or flight.names.get(topic.topic_id, "")
                 for data in topic.partitions:
                     try:
@@ -313,7 +310,7 @@ class BulkReader:
     def _part(self, key: Key, data: PartitionData, flight: _Flight) -> Part | None:
         position = flight.positions.get(key)
         if position is None or self._positions.get(key) != position:
-            return None  # the caller went elsewhere meanwhile
+            return None  # the caller has moved to another offset
         if data.error_code in _MOVED:
             self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
             self._retry_later()
@@ -331,15 +328,15 @@ class BulkReader:
         batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]
         if not batches:
             return None
-        # To the end of the next request: a broker fills an answer in the order of the request, and those that always
-        # have more would keep all others from being read.
+        # Move it to the end of the next request. A broker fills a response in request order, so a partition that always
+        # has more data would starve the others.
         del self._positions[key]
         self._positions[key] = next_position = batches[-1].next_offset
         return Part(*key, position, next_position, list(visible(batches, data.aborted_transactions or [])), end)
 
 
 def _readable(links: Iterable[BrokerLink], timeout_s: float) -> list[BrokerLink]:
-    """Those on which an answer begins to come. Not by `select`, which knows the first 1024 descriptors only."""
+    """The connections with incoming data. `select` is avoided: it handles only the first 1024 descriptors."""
     with DefaultSelector() as selector:
         for link in links:
             selector.register(link, EVENT_READ, link)

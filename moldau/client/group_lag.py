@@ -1,7 +1,7 @@
-"""How far groups are behind, in records and in seconds, for all groups in a few requests.
+"""Consumer lag in records and seconds, for all groups in a few requests.
 
-Seconds are the age of the oldest record that is still to be read. They are found by time (`record_ages.py`) for the
-partitions that are behind, and remembered as long as a position stays where it is.
+Seconds are the age of the oldest unread record. They are estimated only for partitions with lag, and cached while the
+committed offset stays the same.
 """
 
 from __future__ import annotations
@@ -9,15 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from moldau.client.group_state import GroupState
-from moldau.client.offsets_by_time import EARLIEST, LATEST, offsets_by_time
+from moldau.client.model import EARLIEST, LATEST, GroupState, Key
+from moldau.client.offsets_by_time import offsets_by_time
 from moldau.client.record_ages import record_times
 from moldau.client.wire import Brokers
 
-Key = tuple[str, int]
 Position = tuple[Key, int]
 
-# Partitions whose seconds are looked for at once. The groups that are furthest behind come first.
+# Partitions whose lag in seconds is estimated in one poll. The largest lags come first.
 TIMED_MAX = 2000
 # Sink connectors start at the oldest record. For other groups without a committed offset, the start is not known.
 SINK_GROUP_PREFIX = "connect-"
@@ -25,10 +24,9 @@ SINK_GROUP_PREFIX = "connect-"
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
-    """`committed`, `end` and `records` are None where they are not known; `waiting_since_ms`: the time of the next
-    record to be read, None without lag.
+    """`committed`, `end` and `records` are None if unknown. `lost`: records that retention deleted unread.
 
-    `lost`: records that retention deleted before the group read them.
+    `waiting_since_ms`: the timestamp of the next record to read; None without lag.
     """
 
     topic: str
@@ -51,7 +49,7 @@ class PartitionLag:
 
 @dataclass(frozen=True, slots=True)
 class GroupLag:
-    """`unknown`: partitions of members where nothing is committed yet, or that have no leader."""
+    """`unknown`: assigned partitions without a committed offset, and partitions without a leader."""
 
     group: GroupState
     partitions: tuple[PartitionLag, ...]
@@ -69,7 +67,7 @@ class GroupLag:
         return sum(part.lost for part in self.partitions)
 
     def seconds(self, now_ms: int) -> float | None:
-        """The age of the oldest record that waits; 0 without lag, None where it is not known."""
+        """The age of the oldest unread record; 0 without lag, None if unknown."""
         since = [part.waiting_since_ms for part in self.partitions if part.waiting_since_ms is not None]
         if since:
             return max(0.0, (now_ms - min(since)) / 1000)
@@ -77,7 +75,7 @@ class GroupLag:
 
 
 class LagReader:
-    """Reads the lag again and again. Times are the records' own, so they are as right as the clocks of producers."""
+    """Polls the lag. Times are record timestamps, so they are only as accurate as the producers' clocks."""
 
     def __init__(self) -> None:
         self._times: dict[Position, int] = {}
@@ -98,7 +96,7 @@ class LagReader:
             reverse=True,
         )
         starts = _offsets(brokers, leaders, {key for _, key, _ in behind}, EARLIEST)
-        # What was deleted unread cannot be read any more: the next record is the first there is.
+        # If retention deleted unread records, the next record is at the log start offset.
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]
         waiting = [(key, offset) for key, offset in waiting if offset < ends[key]]
         self._times = self._found_times(brokers, leaders, list(dict.fromkeys(waiting))[:TIMED_MAX], now_ms)
@@ -113,11 +111,11 @@ class LagReader:
     def _found_times(
         self, brokers: Brokers, leaders: Mapping[Key, int], waiting: Sequence[Position], now_ms: int
     ) -> dict[Position, int]:
-        """The times of the records at these positions. A position that did not move has the time it had."""
+        """The timestamps of the records at these offsets, from the cache where possible."""
         found = {position: self._times[position] for position in waiting if position in self._times}
         rest = [position for position in waiting if position not in found]
         while rest:
-            # Groups may wait at different offsets of a partition, which is asked for one time in a request.
+            # Groups may be at different offsets of a partition, which a request can name only once.
             asked = dict(reversed(rest))
             times = record_times(lambda times: offsets_by_time(brokers, leaders, times), asked, now_ms)
             found.update(((key, asked[key]), ms) for key, ms in times.items())

@@ -1,35 +1,34 @@
-"""All groups of a cluster, in a few requests to each broker: states, members, positions; and what administrators do
-with them.
+"""List, describe, commit for and delete groups in our own codec. Rejections are raised as KafkaError.
 
-Over `wire`, for long-running processes that look again and again. Refusals come out as KafkaError. Never here: lag
-(`group_lag.py`), and where a reset leads to (`reset.py`).
+All groups of a cluster take only a few requests per broker, so that the console can poll them.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
-from moldau.client.cluster_state import NOT_TOLD
-from moldau.client.errors import NotFound, Unreachable
-from moldau.client.link import BrokerLink, NotSpoken
-from moldau.client.wire import Brokers, checked
-from moldau.client.wire_admin import (
-    CLASSIC_MEMBER,
-    COORDINATOR_TRIES,
-    COORDINATOR_WAIT_S,
-    assigned,
-    assigned_keys,
-    coordinator_of,
-)
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound, NotSpoken, Unreachable, checked
+from moldau.client.link import BrokerLink
+from moldau.client.model import GroupState, Key, Member
+from moldau.client.wire import GROUP_KEY, Brokers, find_coordinator
 from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.consumer_group_describe import (
+    Assignment,
     ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse,
 )
+from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
-from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
+from moldau.core.protocol.messages.describe_groups import (
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
 from moldau.core.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitRequest,
@@ -37,184 +36,184 @@ from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
 )
+from moldau.core.protocol.messages.offset_delete import (
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+)
 from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchResponse,
 )
 
-Key = tuple[str, int]
+_Results = Iterator[tuple[GroupState, int, str | None]]  # with the error code and message
 
 CLASSIC, CONSUMER = "classic", "consumer"
-# What a classic group of consumers calls its protocol; others (Connect's workers) assign something else.
+# The protocol type of consumers. Other classic groups, such as Connect's workers, have other assignment formats.
 CONSUMERS = "consumer"
-# Several groups in a request, and topics by name.
+# Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
 _BY_NAME = 8
 _COMMIT_BY_NAME = 9
-# Groups in one request: no broker is busy with one of them for long.
+# Groups per request, so that no request keeps a broker busy for long.
 GROUPS_MAX = 100
-
-
-@dataclass(frozen=True, slots=True)
-class GroupMember:
-    """`target`: what a member of a KIP-848 group shall have, once others have given it up; else None."""
-
-    id: str
-    client_id: str
-    host: str
-    instance_id: str | None
-    assignment: tuple[Key, ...]
-    target: tuple[Key, ...] | None = None
-    epoch: int | None = None
-    classic: bool = True
-
-
-@dataclass(frozen=True, slots=True)
-class GroupState:
-    """`state` in Kafka's words, lower case. `kind`: classic, consumer (KIP-848), share or streams.
-
-    `operations`: what the asking user may do, for `cluster_state.may`.
-    """
-
-    name: str
-    state: str
-    kind: str
-    coordinator: int
-    assignor: str = ""
-    members: tuple[GroupMember, ...] = ()
-    committed: Mapping[Key, int] = field(default_factory=dict)
-    operations: int = NOT_TOLD
-    epoch: int | None = None
-    assignment_epoch: int | None = None
-
-    @property
-    def owners(self) -> dict[Key, GroupMember]:
-        """Who reads each partition."""
-        return {key: member for member in self.members for key in member.assignment}
+COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
+_ASSIGNMENT_VERSION = 3  # the newest one that we know; later ones only add fields
+_CLASSIC_MEMBER = 0  # a member type of ConsumerGroupDescribe
 
 
 @dataclass(frozen=True, slots=True)
 class Groups:
-    """The groups by name, and the brokers whose groups are not among them, with the reason."""
+    """`silent`: the brokers whose groups are missing, with the reason."""
 
     groups: dict[str, GroupState]
     silent: dict[int, str]
 
 
 def all_groups(brokers: Brokers) -> Groups:
-    """Every group that the user may see. Raises KafkaError, LoginFailed, Unreachable where no broker answers."""
+    """Every group that the user may describe. Raises KafkaError, LoginFailed, Unreachable if no broker responds."""
     groups: dict[str, GroupState] = {}
     silent: dict[int, str] = {}
     for node_id in sorted(brokers.nodes()):
         try:
             link = brokers.node(node_id)
-            answer = link.ask(ListGroupsRequest(), ListGroupsResponse)
-            if answer.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+            response = link.ask(ListGroupsRequest(), ListGroupsResponse)
+            if response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
                 silent[node_id] = "it is still loading its groups"
                 continue
-            checked(answer.error_code)
-            for start in range(0, len(answer.groups), GROUPS_MAX):
-                groups.update(_described(link, node_id, answer.groups[start : start + GROUPS_MAX]))
+            checked(response.error_code)
+            for start in range(0, len(response.groups), GROUPS_MAX):
+                groups.update(_described(link, node_id, response.groups[start : start + GROUPS_MAX]))
         except Unreachable as error:
             silent[node_id] = str(error)
     return Groups(dict(sorted(groups.items())), silent)
 
 
 def one_group(brokers: Brokers, name: str) -> GroupState:
-    """One group, by its coordinator. Raises NotFound."""
+    """One group of any type, with its offsets. Raises NotFound."""
     link, node_id = coordinator_of(brokers, name)
     listed = {each.group_id: each for each in link.ask(ListGroupsRequest(), ListGroupsResponse).groups}
     found = _described(link, node_id, [listed[name]]) if name in listed else {}
     if name not in found:
-        raise NotFound(f"group {name} is not there")
+        raise NotFound(f"group {name} does not exist")
     return found[name]
 
 
+def describe_group(connection: Connection, name: str, kind: str) -> GroupState:
+    """A group that is known to be CLASSIC or CONSUMER, with its members and without its offsets."""
+    with Brokers(connection) as brokers:
+        ((group, code, message),) = _DESCRIBE[kind](*coordinator_of(brokers, name), [name], False)
+    checked(code, message)
+    return group
+
+
+def group_states(connection: Connection) -> dict[str, str]:
+    """The state of every group. librdkafka does not know all states of KIP-848 groups."""
+    states: dict[str, str] = {}
+    with Brokers(connection) as brokers:
+        for node_id in sorted(brokers.nodes()):
+            response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
+            checked(response.error_code)
+            states.update((group.group_id, group.group_state.lower()) for group in response.groups)
+    return states
+
+
+def coordinator_of(brokers: Brokers, group: str) -> tuple[BrokerLink, int]:
+    """The connection to a group's coordinator, and its node id."""
+    for _ in range(COORDINATOR_TRIES):
+        coordinator = find_coordinator(brokers, GROUP_KEY, group)
+        if coordinator.error_code != ErrorCode.COORDINATOR_NOT_AVAILABLE:
+            break
+        time.sleep(COORDINATOR_WAIT_S)  # for a cluster's first group, the offsets topic is being created
+    checked(coordinator.error_code, coordinator.error_message)
+    return brokers.node(coordinator.node_id), coordinator.node_id
+
+
 def _described(link: BrokerLink, node_id: int, listed: Collection[ListedGroup]) -> dict[str, GroupState]:
-    """Groups that are deleted meanwhile are left out."""
+    """A group whose description fails keeps its listed state."""
     kinds = {each.group_id: (each.group_type or CLASSIC).lower() for each in listed}
     groups = {
         each.group_id: GroupState(each.group_id, each.group_state.lower(), kinds[each.group_id], node_id)
         for each in listed
     }
-    groups.update(_classic(link, node_id, [name for name, kind in kinds.items() if kind == CLASSIC]))
-    groups.update(_consumer(link, node_id, [name for name, kind in kinds.items() if kind == CONSUMER]))
+    for kind, describe in _DESCRIBE.items():
+        if names := [name for name in kinds if kinds[name] == kind]:
+            with suppress(NotSpoken):
+                found = describe(link, node_id, names, True)
+                groups.update((each.name, each) for each, code, _ in found if not code and each.state != "dead")
     wanted = [name for name in groups if kinds[name] in (CLASSIC, CONSUMER)]
     for name, committed in _committed(link, wanted).items():
         groups[name] = replace(groups[name], committed=committed)
     return groups
 
 
-def _classic(link: BrokerLink, node_id: int, names: list[str]) -> dict[str, GroupState]:
-    if not names:
-        return {}
-    answer = link.ask(DescribeGroupsRequest(names, include_authorized_operations=True), DescribeGroupsResponse)
-    return {
-        group.group_id: GroupState(
-            group.group_id,
-            group.group_state.lower(),
-            CLASSIC,
-            node_id,
-            group.protocol_data,
-            tuple(
-                GroupMember(
-                    member.member_id,
-                    member.client_id,
-                    member.client_host,
-                    member.group_instance_id,
-                    assigned(member) if group.protocol_type == CONSUMERS else (),
-                )
-                for member in sorted(group.members, key=lambda member: member.member_id)
-            ),
+def _describe_classic(link: BrokerLink, node_id: int, names: list[str], operations: bool) -> _Results:
+    for group in link.ask(DescribeGroupsRequest(names, operations), DescribeGroupsResponse).groups:
+        members = tuple(
+            Member(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                member.group_instance_id,
+                _classic_assignment(member) if group.protocol_type == CONSUMERS else (),
+            )
+            for member in sorted(group.members, key=lambda member: member.member_id)
+        )
+        state = GroupState(
+            *(group.group_id, group.group_state.lower(), CLASSIC, node_id, group.protocol_data, members),
             operations=group.authorized_operations,
         )
-        for group in answer.groups
-        if group.error_code == ErrorCode.NONE and group.group_state != "Dead"
-    }
+        yield state, group.error_code, group.error_message
 
 
-def _consumer(link: BrokerLink, node_id: int, names: list[str]) -> dict[str, GroupState]:
-    if not names:
-        return {}
-    try:
-        answer = link.ask(ConsumerGroupDescribeRequest(names, True), ConsumerGroupDescribeResponse)
-    except NotSpoken:
-        return {}
-    return {
-        group.group_id: GroupState(
-            group.group_id,
-            group.group_state.lower(),
-            CONSUMER,
-            node_id,
-            group.assignor_name,
-            tuple(
-                GroupMember(
-                    member.member_id,
-                    member.client_id,
-                    member.client_host,
-                    member.instance_id,
-                    assigned_keys(member.assignment),
-                    assigned_keys(member.target_assignment),
-                    member.member_epoch,
-                    member.member_type == CLASSIC_MEMBER,
-                )
-                for member in sorted(group.members, key=lambda member: member.member_id)
-            ),
+def _describe_consumer(link: BrokerLink, node_id: int, names: list[str], operations: bool) -> _Results:
+    for group in link.ask(ConsumerGroupDescribeRequest(names, operations), ConsumerGroupDescribeResponse).groups:
+        members = tuple(
+            Member(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                member.instance_id,
+                _consumer_assignment(member.assignment),
+                _consumer_assignment(member.target_assignment),
+                member.member_epoch,
+                member.member_type == _CLASSIC_MEMBER,  # older brokers omit the type; they have no classic members
+                member.subscribed_topic_regex or None,
+            )
+            for member in sorted(group.members, key=lambda member: member.member_id)
+        )
+        state = GroupState(
+            *(group.group_id, group.group_state.lower(), CONSUMER, node_id, group.assignor_name, members),
             operations=group.authorized_operations,
             epoch=group.group_epoch,
             assignment_epoch=group.assignment_epoch,
         )
-        for group in answer.groups
-        if group.error_code == ErrorCode.NONE
-    }
+        yield state, group.error_code, group.error_message
+
+
+_DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer}
+
+
+def _classic_assignment(member: DescribedGroupMember) -> tuple[Key, ...]:
+    data = bytes(member.member_assignment)
+    if not data:  # during a rebalance
+        return ()
+    version = min(int.from_bytes(data[:2], "big"), _ASSIGNMENT_VERSION)
+    assignment, _ = decoder(ConsumerProtocolAssignment, version)(data, 2, len(data))
+    return tuple(sorted((each.topic, part) for each in assignment.assigned_partitions for part in each.partitions))
+
+
+def _consumer_assignment(assignment: Assignment) -> tuple[Key, ...]:
+    return tuple(sorted((topic.topic_name, part) for topic in assignment.topic_partitions for part in topic.partitions))
 
 
 def _committed(link: BrokerLink, names: list[str]) -> dict[str, dict[Key, int]]:
-    """What each group has committed. Who may not see a group's positions gets none."""
+    """The committed offsets of each group. Groups that the user may not describe are omitted."""
     if not names:
         return {}
     asked = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in names])
-    answer = link.receive(link.send(asked, _BY_NAME), OffsetFetchResponse)
+    response = link.ask(asked, OffsetFetchResponse, _BY_NAME)
     return {
         group.group_id: {
             (topic.name, part.partition_index): part.committed_offset
@@ -222,13 +221,13 @@ def _committed(link: BrokerLink, names: list[str]) -> dict[str, dict[Key, int]]:
             for part in topic.partitions
             if part.committed_offset >= 0
         }
-        for group in answer.groups
+        for group in response.groups
         if group.error_code == ErrorCode.NONE
     }
 
 
 def commit(brokers: Brokers, group: str, offsets: Mapping[Key, int]) -> None:
-    """Set positions of a group without members. Raises the first error of a partition; the others are set."""
+    """Commit offsets for an empty group. Raises the first partition's error; the other offsets are committed."""
     topics: dict[str, list[OffsetCommitRequestPartition]] = {}
     for (topic, partition), offset in offsets.items():
         topics.setdefault(topic, []).append(OffsetCommitRequestPartition(partition, offset, committed_metadata=""))
@@ -236,15 +235,15 @@ def commit(brokers: Brokers, group: str, offsets: Mapping[Key, int]) -> None:
     request = OffsetCommitRequest(group, topics=named)
     for _ in range(COORDINATOR_TRIES):
         link, _ = coordinator_of(brokers, group)
-        answer = link.receive(link.send(request, _COMMIT_BY_NAME), OffsetCommitResponse)
-        if not any(part.error_code in _STARTS for each in answer.topics for part in each.partitions):
+        response = link.ask(request, OffsetCommitResponse, _COMMIT_BY_NAME)
+        if not any(part.error_code in _STARTS for each in response.topics for part in each.partitions):
             break
         time.sleep(COORDINATOR_WAIT_S)
-    for topic_answer in answer.topics:
-        for part in topic_answer.partitions:
+    for topic_response in response.topics:
+        for part in topic_response.partitions:
             code = part.error_code
-            why = f"group {group} has members: stop them first, their own commits would win"
-            checked(code, why if code in _HAS_MEMBERS else f"{topic_answer.name}-{part.partition_index}")
+            why = f"group {group} has members: stop them first, or their commits would overwrite these offsets"
+            checked(code, why if code in _HAS_MEMBERS else f"{topic_response.name}-{part.partition_index}")
 
 
 _STARTS = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR})
@@ -252,10 +251,24 @@ _HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERAT
 
 
 def delete_group(brokers: Brokers, name: str) -> None:
-    """Delete a group that has no members, and its positions. Raises NotFound."""
+    """Delete an empty group and its offsets. Raises NotFound."""
     link, _ = coordinator_of(brokers, name)
     for result in link.ask(DeleteGroupsRequest([name]), DeleteGroupsResponse).results:
         if result.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
-            raise NotFound(f"group {name} is not there")
+            raise NotFound(f"group {name} does not exist")
         empty = result.error_code == ErrorCode.NON_EMPTY_GROUP
         checked(result.error_code, f"group {name} has members: stop them first" if empty else None)
+
+
+def delete_committed(connection: Connection, group: str, keys: Iterable[Key]) -> None:
+    """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
+    topics: dict[str, list[OffsetDeleteRequestPartition]] = {}
+    for topic, partition in keys:
+        topics.setdefault(topic, []).append(OffsetDeleteRequestPartition(partition))
+    request = OffsetDeleteRequest(group, [OffsetDeleteRequestTopic(name, parts) for name, parts in topics.items()])
+    with Brokers(connection) as brokers:
+        response = coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse)
+    checked(response.error_code)
+    for topic_response in response.topics:
+        for part in topic_response.partitions:
+            checked(part.error_code, f"the offset of {topic_response.name}-{part.partition_index} cannot be deleted")

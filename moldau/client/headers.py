@@ -1,7 +1,7 @@
-"""The headers of a confluent-kafka message, also where a name is no UTF-8 text, as clients of C and Go can write it.
+"""Reads the headers of a confluent-kafka message, even if a name is not UTF-8 (C and Go clients can write that).
 
-There `Message.headers` raises SystemError. Its second call answers with pairs that have NULL where such a name was:
-Python crashes when it touches that. Read headers here only.
+`Message.headers` then raises SystemError. A second call returns pairs with NULL in place of the name, and Python
+crashes on touching it. Always read headers through this module.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import Any
 
 Headers = Sequence[tuple[str, Any]]
 
-_NAME = "\N{REPLACEMENT CHARACTER}"  # Java's clients show it for each byte that is no text
+_NAME = "\N{REPLACEMENT CHARACTER}"  # Java's clients show it for each invalid byte
 _ERRORS = (SystemError, UnicodeDecodeError)
 _READ = methodcaller("headers")
 
 
 def headers_of(message: Any) -> Headers:
-    """The headers; none as an empty sequence."""
+    """The headers; empty if there are none."""
     try:
         return message.headers() or ()
     except _ERRORS:
@@ -27,7 +27,7 @@ def headers_of(message: Any) -> Headers:
 
 
 def all_headers(messages: Sequence[Any]) -> list[Headers]:
-    """Of many messages, without a step of Python for each."""
+    """The headers of many messages, without a Python call for each."""
     try:
         return [headers or () for headers in map(_READ, messages)]
     except _ERRORS:
@@ -35,7 +35,7 @@ def all_headers(messages: Sequence[Any]) -> list[Headers]:
 
 
 def _repaired(message: Any) -> Headers:
-    """The headers with a name for each. The message keeps them, so that later calls are safe."""
+    """Replace invalid names. The message keeps the result, so that later calls are safe."""
     found: Headers = ()
     for _ in range(2):
         try:

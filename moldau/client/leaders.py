@@ -1,7 +1,4 @@
-"""Who leads which partition, and the connections to them. Blocking; for one thread.
-
-Never here: what is asked of a leader (`fetching.py`).
-"""
+"""A cache of partition leaders, with blocking connections to them. Not thread-safe."""
 
 from __future__ import annotations
 
@@ -11,11 +8,9 @@ from typing import NamedTuple
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import Unreachable
 from moldau.client.link import BrokerLink
+from moldau.client.model import Address, Key
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-
-Key = tuple[str, int]
-Address = tuple[str, int]
 
 
 class Leader(NamedTuple):
@@ -31,21 +26,21 @@ class Leaders:
         self._connection = connection
         self._links: dict[Address, BrokerLink] = {}
         self._by_key: dict[Key, Leader] = {}
-        self.partitions: dict[str, int] = {}  # how many each topic has
+        self.partitions: dict[str, int] = {}  # the count, by topic
 
     def refresh(self, topics: Iterable[str], *, create: bool = False) -> None:
-        """Ask who leads the partitions of `topics` now. `create`: as a producer, for which the cluster may make them.
+        """Fetch the current leaders of `topics`. `create`: allow automatic topic creation, as a producer does.
 
-        Raises Unreachable, LoginFailed, and KafkaError for a topic that is not there or not to be described.
+        Raises Unreachable, LoginFailed, and KafkaError for a topic that is missing or not authorized.
         """
         request = MetadataRequest(
             [MetadataRequestTopic(name=topic) for topic in topics], allow_auto_topic_creation=create
         )
-        answer = self._ask_any(request)
-        nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
+        response = self._ask_any(request)
+        nodes = {node.node_id: (node.host, node.port) for node in response.brokers}
         self._by_key.clear()
         self.partitions.clear()
-        for topic in answer.topics:
+        for topic in response.topics:
             name = topic.name or ""
             if topic.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):
                 raise KafkaError(code := ErrorCode(topic.error_code), f"topic {name}: {code.name}")
@@ -56,7 +51,7 @@ class Leaders:
                     self._by_key[name, part.partition_index] = leader
 
     def of(self, key: Key) -> Leader | None:
-        """The leader of a partition; None where there was none."""
+        """The leader of a partition, or None."""
         return self._by_key.get(key)
 
     def all(self, topic: str) -> list[Leader]:
@@ -66,13 +61,11 @@ class Leaders:
     def link(self, address: Address) -> BrokerLink:
         """The connection to a leader, opened when it is first needed. Raises Unreachable, LoginFailed."""
         if address not in self._links:
-            settings = self._connection.settings
-            client_id = settings.get("client.id", "moldau")
-            self._links[address] = BrokerLink(address, client_id, self._connection.timeout_s, settings)
+            self._links[address] = self._connect(address)
         return self._links[address]
 
     def drop(self, address: Address) -> None:
-        """Close a connection that is broken, or has an answer under way that nobody waits for."""
+        """Close a connection that is broken or has an abandoned request in flight."""
         link = self._links.pop(address, None)
         if link is not None:
             link.close()
@@ -81,17 +74,18 @@ class Leaders:
         for address in list(self._links):
             self.drop(address)
 
+    def _connect(self, address: Address) -> BrokerLink:
+        settings = self._connection.settings
+        return BrokerLink(address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings)
+
     def _ask_any(self, request: MetadataRequest) -> MetadataResponse:
-        """By a connection of its own: those to the leaders may have answers under way."""
+        """Uses a new connection: those to the leaders may have requests in flight."""
         problem: Unreachable | None = None
         known = {leader.address: None for leader in self._by_key.values()}
         for address in [*map(split_address, self._connection.bootstrap.split(",")), *known]:
-            settings = self._connection.settings
             try:
-                with BrokerLink(
-                    address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings
-                ) as link:
+                with self._connect(address) as link:
                     return link.ask(request, MetadataResponse)
             except Unreachable as error:
                 problem = problem or error
-        raise problem or Unreachable("no bootstrap server was named")
+        raise problem or Unreachable("no bootstrap server is configured")

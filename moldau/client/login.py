@@ -1,15 +1,12 @@
-"""How our own requests get in where a cluster asks for TLS and SASL: by librdkafka's settings, as all other clients do.
-
-Lives here: a TLS context and a SASL dialogue from settings. Never here: what is said in one (`sasl_client.py`), sockets
-and frames (`wire.py`).
-"""
+"""A TLS context and a SASL dialogue for our own connections, built from librdkafka's settings."""
 
 from __future__ import annotations
 
 import os
+import secrets
 import ssl
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from moldau.client.access_token import access_token, can_have_token
 from moldau.client.errors import LoginFailed
@@ -18,9 +15,21 @@ from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl_client import MECHANISMS, OAUTHBEARER, Dialogue
 from moldau.security.trust import client_context
 
+NONCE_BYTES = 24
+# The settings for a connection and a password or token login that mean the same to our codec and to librdkafka.
+CONNECTION_SETTINGS = frozenset(
+    {
+        *("bootstrap.servers", "client.id", "log_level", "security.protocol"),
+        *("sasl.mechanism", "sasl.mechanisms", "sasl.password", "sasl.username"),
+        *("enable.ssl.certificate.verification", "ssl.ca.location", "ssl.ca.pem", "ssl.certificate.location"),
+        *("ssl.certificate.pem", "ssl.endpoint.identification.algorithm", "ssl.key.location", "ssl.key.password"),
+        "ssl.key.pem",
+    }
+)
+
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
-    """The context that `settings` mean. Raises LoginFailed for what only librdkafka can read, OSError for files."""
+    """Raises LoginFailed for key stores that only librdkafka can read, and OSError for unreadable files."""
     if settings.get("ssl.keystore.location"):
         raise LoginFailed("this command reads keys from PEM files only: ssl.certificate.location and ssl.key.location")
     where = settings.get("ssl.ca.location", "")
@@ -36,7 +45,7 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     if settings.get("ssl.certificate.location"):
         context.load_cert_chain(settings["ssl.certificate.location"], settings.get("ssl.key.location"), password)
     elif settings.get("ssl.certificate.pem"):
-        with tempfile.NamedTemporaryFile("w", suffix=".pem") as both:  # the module reads files only; nobody else may
+        with tempfile.NamedTemporaryFile("w", suffix=".pem") as both:  # ssl reads only files; this one is private
             both.write(f"{settings.get('ssl.key.pem', '')}\n{settings['ssl.certificate.pem']}\n")
             both.flush()
             context.load_cert_chain(both.name, password=password)
@@ -44,12 +53,12 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
 
 
 def mechanism_of(settings: Mapping[str, str]) -> str:
-    """The SASL mechanism that is asked for."""
+    """The configured SASL mechanism."""
     return settings.get("sasl.mechanism") or settings.get("sasl.mechanisms") or "GSSAPI"
 
 
 def can_log_in(settings: Mapping[str, str]) -> bool:
-    """Whether our own requests can log in as `settings` ask; librdkafka can do more."""
+    """Whether our own connections support this login. librdkafka supports more."""
     sasl = settings.get("security.protocol", "").lower().startswith("sasl")
     return not settings.get("ssl.keystore.location") and (not sasl or _knows(settings))
 
@@ -59,30 +68,24 @@ def _knows(settings: Mapping[str, str]) -> bool:
     return mechanism in MECHANISMS or (mechanism == OAUTHBEARER and can_have_token(settings))
 
 
-def not_accepted(accepted: Sequence[str], settings: Mapping[str, str]) -> LoginFailed:
-    """Why the broker does not go on with the mechanism that is asked for; it named those that it accepts."""
-    listener = f"accepts {', '.join(accepted)} here" if accepted else "takes no SASL login here"
-    return LoginFailed(f"the broker {listener}, not {mechanism_of(settings)}")
+def dialogue(settings: Mapping[str, str], nonce: str = "") -> Dialogue:
+    """The client's SASL messages. Raises LoginFailed, also if the broker fails to authenticate itself.
 
-
-def dialogue(settings: Mapping[str, str], nonce: str) -> Dialogue:
-    """What to say, in the mechanism that is asked for. Raises LoginFailed, also for a broker that proves nothing.
-
-    Blocks where an access token has to be asked for first.
+    Blocks if an access token has to be requested first.
     """
     mechanism = mechanism_of(settings)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     if mechanism not in (*MECHANISMS, OAUTHBEARER):
-        raise LoginFailed(f"this command cannot log in by {mechanism}: it knows {', '.join(MECHANISMS)}, {OAUTHBEARER}")
+        raise LoginFailed(f"this command does not support {mechanism}: use {', '.join(MECHANISMS)} or {OAUTHBEARER}")
     if mechanism == OAUTHBEARER:
         password = access_token(settings).text
     elif not (user and password):
         raise LoginFailed(f"{mechanism} needs sasl.username and sasl.password")
-    return _named(sasl_client.dialogue(mechanism, user, password, nonce))
+    return _named(sasl_client.dialogue(mechanism, user, password, nonce or secrets.token_urlsafe(NONCE_BYTES)))
 
 
 def _named(said: Dialogue) -> Dialogue:
-    """The same dialogue, whose failures are those of a client."""
+    """The same dialogue, raising LoginFailed."""
     try:
         yield from said
     except AuthenticationFailed as error:

@@ -1,4 +1,4 @@
-"""Which SASL mechanisms a cluster accepts, asked before anybody has logged in."""
+"""Which SASL mechanisms a listener has enabled, found out without logging in."""
 
 from __future__ import annotations
 
@@ -14,25 +14,24 @@ PASSWORDS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")  # the best first
 
 
 def without_login(connection: Connection) -> Connection:
-    """The same connection without anybody's SASL credentials; TLS stays."""
+    """The same connection without SASL credentials. TLS is kept."""
     settings = {key: value for key, value in connection.settings.items() if not key.startswith("sasl.")}
     tls = settings.get("security.protocol", "plaintext").lower().endswith("ssl")
     return replace(connection, settings={**settings, "security.protocol": "ssl" if tls else "plaintext"})
 
 
 def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ...]:
-    """The mechanisms of the listener; none where it wants no login. `connection`: one without a login.
+    """The listener's mechanisms; none if it requires no login. `connection` must have no SASL settings.
 
-    A handshake for no mechanism: who wants SASL names those that it accepts, who does not refuses it. Raises
-    Unreachable.
+    A SASL listener responds to a handshake for an empty mechanism with its list. Raises Unreachable.
     """
     problems: list[str] = []
     for server in connection.bootstrap.split(","):
         address = split_address(server)
         try:
             with BrokerLink(address, client_id, connection.timeout_s, connection.settings) as link:
-                answer = link.receive(link.send(SaslHandshakeRequest(""), 1), SaslHandshakeResponse)
-                return tuple(answer.mechanisms)
+                response = link.ask(SaslHandshakeRequest(""), SaslHandshakeResponse, 1)
+                return tuple(response.mechanisms)
         except (MoldauError, OSError) as error:
             problems.append(str(error))
     raise (NotListening if all("no broker answers" in each for each in problems) else Unreachable)("; ".join(problems))

@@ -1,13 +1,22 @@
-"""Offsets of many partitions at once, by time: one request to each leader. Over `wire`, for long-running processes."""
+"""ListOffsets for many partitions, with one request per leader, and DeleteRecords. Both use our own codec."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from moldau.client.errors import Unreachable
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable, checked
+from moldau.client.leaders import Leaders
+from moldau.client.model import Key, Topic
 from moldau.client.wire import Brokers
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.delete_records import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+)
 from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -15,22 +24,20 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 
-Key = tuple[str, int]
-
-LATEST, EARLIEST = -1, -2
-
 
 class Found(NamedTuple):
-    """`offset` is -1 where no record is that new. `timestamp`: the record's; -1 for LATEST and EARLIEST."""
+    """`offset` is -1 if no record is that new. `timestamp` is the record's; -1 for LATEST and EARLIEST."""
 
     offset: int
     timestamp: int
 
 
-def offsets_by_time(brokers: Brokers, leaders: Mapping[Key, int], times: Mapping[Key, int]) -> dict[Key, Found]:
-    """The first offset at or after a time (ms since 1970, LATEST or EARLIEST) in each partition.
+def offsets_by_time(
+    brokers: Brokers, leaders: Mapping[Key, int], times: Mapping[Key, int], *, strict: bool = False
+) -> dict[Key, Found]:
+    """The first offset at or after a timestamp (ms, LATEST or EARLIEST) in each partition.
 
-    Partitions without a leader, or whose leader does not answer or refuses, are left out.
+    Partitions without a leader or with an error are omitted; unless `strict`, also those whose leader is unreachable.
     """
     by_leader: dict[int, dict[str, list[ListOffsetsPartition]]] = {}
     for key, time_ms in times.items():
@@ -41,11 +48,37 @@ def offsets_by_time(brokers: Brokers, leaders: Mapping[Key, int], times: Mapping
     for leader, topics in by_leader.items():
         request = ListOffsetsRequest(-1, topics=[ListOffsetsTopic(*each) for each in topics.items()])
         try:
-            answer = brokers.node(leader).ask(request, ListOffsetsResponse)
+            response = brokers.node(leader).ask(request, ListOffsetsResponse)
         except Unreachable:
+            if strict:
+                raise
             continue
-        for topic in answer.topics:
+        for topic in response.topics:
             for part in topic.partitions:
                 if part.error_code == ErrorCode.NONE:
                     found[topic.name, part.partition_index] = Found(part.offset, part.timestamp)
     return found
+
+
+def topic_offsets(brokers: Brokers, topics: Iterable[Topic], timestamp: int) -> dict[Key, int]:
+    """`offsets_by_time` for all partitions of `topics`. Raises Unreachable."""
+    leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
+    found = offsets_by_time(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)
+    return {key: each.offset for key, each in found.items()}
+
+
+def delete_records(connection: Connection, before: Mapping[Key, int]) -> None:
+    """Delete the records before an offset in each partition. Raises Unreachable, KafkaError."""
+    leaders = Leaders(connection)
+    try:
+        leaders.refresh({topic for topic, _ in before})
+        for (topic, partition), offset in before.items():
+            leader = leaders.of((topic, partition))
+            if leader is None:
+                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
+            asked = DeleteRecordsTopic(topic, [DeleteRecordsPartition(partition, offset)])
+            request = DeleteRecordsRequest([asked], int(connection.timeout_s * 1000))
+            (response,) = leaders.link(leader.address).ask(request, DeleteRecordsResponse).topics
+            checked(response.partitions[0].error_code, f"{topic}-{partition}")
+    finally:
+        leaders.close()

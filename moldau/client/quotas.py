@@ -1,4 +1,4 @@
-"""Quotas of clients over `wire`, as plain values. Refusals come out as `moldau.core.base.errors.KafkaError`."""
+"""Describe and alter client quotas. Rejections are raised as KafkaError."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers, checked
+from moldau.client.errors import checked
+from moldau.client.wire import Brokers
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
@@ -19,7 +20,7 @@ from moldau.core.protocol.messages.describe_client_quotas import (
     DescribeClientQuotasResponse,
 )
 
-Entity = Mapping[str, str | None]  # names by type (user, client-id, ip); None: every name without a quota of its own
+Entity = Mapping[str, str | None]  # names by type (user, client-id, ip); None: the default entity
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,13 +33,12 @@ class Quota:
 
 
 def quotas(connection: Connection) -> list[Quota]:
-    """Every quota there is."""
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
-    checked(answer.error_code, answer.error_message)
+        response = brokers.any.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
+    checked(response.error_code, response.error_message)
     return [
         Quota({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
-        for entry in answer.entries or ()
+        for entry in response.entries or ()
         for value in entry.values
     ]
 
@@ -48,6 +48,6 @@ def alter_quotas(connection: Connection, entity: Entity, changes: Mapping[str, f
     parts = [AlterEntityData(kind, name) for kind, name in entity.items()]
     ops = [OpData(key, value or 0.0, value is None) for key, value in changes.items()]
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(AlterClientQuotasRequest([AlterEntryData(parts, ops)]), AlterClientQuotasResponse)
-    for entry in answer.entries:
+        response = brokers.any.ask(AlterClientQuotasRequest([AlterEntryData(parts, ops)]), AlterClientQuotasResponse)
+    for entry in response.entries:
         checked(entry.error_code, entry.error_message)

@@ -1,6 +1,6 @@
-"""Partitions on their way from broker to broker, over `wire`. Refusals come out as KafkaError.
+"""Start, cancel and list partition reassignments. Rejections are raised as KafkaError.
 
-Plans have the form of Apache Kafka's own tool: {"version": 1, "partitions": [{"topic", "partition", "replicas"}]}.
+Plans use the format of Kafka's tool: {"version": 1, "partitions": [{"topic", "partition", "replicas"}]}.
 """
 
 from __future__ import annotations
@@ -10,8 +10,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from moldau.client.broker_settings import BROKER_RESOURCE, TOPIC_RESOURCE, TOPIC_SOURCE, describe_configs
 from moldau.client.config import Connection
-from moldau.client.wire import BrokerLink, Brokers, checked
+from moldau.client.errors import checked
+from moldau.client.link import BrokerLink
+from moldau.client.log_dirs import replica_sizes
+from moldau.client.model import Key
+from moldau.client.wire import Brokers
 from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -19,29 +24,20 @@ from moldau.core.protocol.messages.alter_partition_reassignments import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from moldau.core.protocol.messages.describe_configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-)
-from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
 )
 
-Key = tuple[str, int]
-Targets = Mapping[Key, Sequence[int] | None]  # None: call off what goes on
+Targets = Mapping[Key, Sequence[int] | None]  # None: cancel the reassignment
 
 NOT_IN_PROGRESS = 85
-OURS = "moldau."  # settings that only Moldau's brokers know
-TOPIC, BROKER = 2, 4
-TOPIC_SOURCE = 1
+OURS = "moldau."  # configs that only Moldau's brokers support
 
 
 @dataclass(frozen=True, slots=True)
 class Reassignment:
-    """A partition that is under way: brokers that copy it, and brokers that will give it up."""
+    """A reassignment in progress."""
 
     topic: str
     partition: int
@@ -51,9 +47,9 @@ class Reassignment:
 
 
 def destinations(replicas: Mapping[Key, Sequence[int]], moving: Iterable[Reassignment]) -> dict[Key, Sequence[int]]:
-    """Where partitions are once nothing moves any more: what a plan begins with.
+    """The replicas after all reassignments in progress have finished. A new plan starts from these.
 
-    While one moves, the metadata lists its old and its new replicas. A plan would keep as many for good.
+    During a reassignment the metadata lists both old and new replicas, and a plan would keep that many for good.
     """
     wanted = {
         (each.topic, each.partition): tuple(id for id in each.replicas if id not in each.removing) for each in moving
@@ -62,17 +58,16 @@ def destinations(replicas: Mapping[Key, Sequence[int]], moving: Iterable[Reassig
 
 
 def encode_plan(targets: Targets) -> str:
-    """A plan as a file."""
     parts = [{"topic": name, "partition": index, "replicas": list(to or ())} for (name, index), to in targets.items()]
     return json.dumps({"version": 1, "partitions": parts}, indent=1)
 
 
 def decode_plan(text: str) -> dict[Key, list[int]]:
-    """A plan out of a file; it may move nothing. Raises ValueError that says what is wrong."""
+    """Parse a plan, which may be empty. Raises ValueError."""
     try:
         found: Any = json.loads(text)
     except json.JSONDecodeError as error:
-        raise ValueError(f"it is no JSON: {error}") from None
+        raise ValueError(f"it is not valid JSON: {error}") from None
     parts = found.get("partitions") if isinstance(found, dict) else None
     if not isinstance(parts, list):
         raise ValueError(
@@ -99,28 +94,28 @@ def names_log_dirs(text: str) -> bool:
 
 
 def reassign(connection: Connection, targets: Targets) -> None:
-    """Begin, or call off with None. Raises the first refusal; the other partitions are on their way."""
+    """Start reassignments, or cancel them with None. Raises the first rejection; the others proceed."""
     topics: dict[str, list[ReassignablePartition]] = {}
     for (name, index), replicas in targets.items():
         part = ReassignablePartition(index, None if replicas is None else list(replicas))
         topics.setdefault(name, []).append(part)
     request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*each) for each in topics.items()])
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(request, AlterPartitionReassignmentsResponse)
-    checked(answer.error_code, answer.error_message)
-    for topic in answer.responses:
-        for part_answer in topic.partitions:
-            done = targets.get((topic.name, part_answer.partition_index)) is None
-            if not (done and part_answer.error_code == NOT_IN_PROGRESS):  # it was complete before it was called off
-                text = part_answer.error_message or "it cannot be reassigned"
-                checked(part_answer.error_code, f"{topic.name}-{part_answer.partition_index}: {text}")
+        response = brokers.any.ask(request, AlterPartitionReassignmentsResponse)
+    checked(response.error_code, response.error_message)
+    for topic in response.responses:
+        for part_response in topic.partitions:
+            done = targets.get((topic.name, part_response.partition_index)) is None
+            if not (done and part_response.error_code == NOT_IN_PROGRESS):  # it finished before the cancellation
+                text = part_response.error_message or "it cannot be reassigned"
+                checked(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")
 
 
 def under_way(connection: Connection) -> list[Reassignment]:
-    """Every partition that is on its way."""
+    """All reassignments in progress."""
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(ListPartitionReassignmentsRequest(topics=None), ListPartitionReassignmentsResponse)
-    checked(answer.error_code, answer.error_message)
+        response = brokers.any.ask(ListPartitionReassignmentsRequest(topics=None), ListPartitionReassignmentsResponse)
+    checked(response.error_code, response.error_message)
     return [
         Reassignment(
             topic.name,
@@ -129,7 +124,7 @@ def under_way(connection: Connection) -> list[Reassignment]:
             tuple(part.adding_replicas),
             tuple(part.removing_replicas),
         )
-        for topic in answer.topics
+        for topic in response.topics
         for part in topic.partitions
     ]
 
@@ -138,38 +133,31 @@ def partition_sizes(connection: Connection, brokers_asked: Iterable[int] | None 
     """Bytes of each partition, by its largest replica."""
     sizes: dict[Key, int] = {}
     with Brokers(connection) as brokers:
-        for node_id in sorted(brokers.nodes() if brokers_asked is None else brokers_asked):
-            answer = brokers.node(node_id).ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
-            checked(answer.error_code)
-            for result in answer.results:
-                for topic in result.topics:
-                    for part in topic.partitions:
-                        key = topic.name, part.partition_index
-                        sizes[key] = max(sizes.get(key, 0), part.partition_size)
+        for key, size in replica_sizes(brokers, brokers_asked):
+            sizes[key] = max(sizes.get(key, 0), size)
     return sizes
 
 
 def confined_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:
-    """Topics with settings that only some of the brokers know, and those brokers: Moldau's, beside Apache Kafka's.
+    """In a mixed cluster: the topics with configs that only Moldau's brokers support, and those brokers.
 
-    Only a broker that knows such a setting tells it, so one of those is asked.
+    Only a broker that supports such a config reports it, so one of those is asked.
     """
     with Brokers(connection) as brokers:
         ids = sorted(brokers.nodes())
-        ours = [id for id in ids if _settings(brokers.node(id), BROKER, [str(id)])]
+        ours = [id for id in ids if _settings(brokers.node(id), BROKER_RESOURCE, [str(id)])]
         if len(ours) in (0, len(ids)):
             return {}
-        return dict.fromkeys(_settings(brokers.node(ours[0]), TOPIC, names), ours)
+        return dict.fromkeys(_settings(brokers.node(ours[0]), TOPIC_RESOURCE, names), ours)
 
 
 def _settings(broker: BrokerLink, kind: int, names: Sequence[str]) -> list[str]:
-    """The resources that have settings of ours; of topics, those that set one themselves."""
-    request = DescribeConfigsRequest([DescribeConfigsResource(kind, name) for name in names])
+    """The resources that have `moldau.*` configs; for topics, only overrides count."""
     return [
         result.resource_name
-        for result in broker.ask(request, DescribeConfigsResponse).results
+        for result in describe_configs(broker, kind, names)
         if any(
-            config.name.startswith(OURS) and (kind == BROKER or config.config_source == TOPIC_SOURCE)
+            config.name.startswith(OURS) and (kind == BROKER_RESOURCE or config.config_source == TOPIC_SOURCE)
             for config in result.configs
         )
     ]

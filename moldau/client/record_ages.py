@@ -1,8 +1,7 @@
-"""How old the next record of a position is: found by asking for offsets by time, without reading a record. Pure.
+"""Estimates the timestamp of the record at an offset with ListOffsets requests, so it needs no READ permission. Pure.
 
-A broker says which record is the first at or after a time, and that record's time. So the time of the record at an
-offset is enclosed between two times, which each question brings nearer to each other. Every round asks for all
-partitions at once. Nobody needs READ for it.
+ListOffsets returns the first record at or after a time, and that record's timestamp. This allows a binary search over
+time. Each round covers all partitions at once.
 """
 
 from __future__ import annotations
@@ -10,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from moldau.client.model import Key
 from moldau.client.offsets_by_time import Found
 
-Key = tuple[str, int]
 Ask = Callable[[Mapping[Key, int]], Mapping[Key, Found]]
 
 ROUNDS_MAX = 24
-# A result may be wrong by so much of the age, or by a second.
+# A result may be off by this fraction of the age, or by one second.
 PRECISION = 0.05
 PRECISE_MS = 1000
 _FIRST_AGE_MS = 2000
@@ -25,7 +24,7 @@ _GROWTH = 8
 
 @dataclass(slots=True)
 class _Search:
-    """A record before `offset` is as old as `low_ms`, and the next one to be read is older than `high_ms`."""
+    """A record before `offset` has the timestamp `low_ms`, and the record at `offset` is older than `high_ms`."""
 
     offset: int
     high_ms: int
@@ -38,7 +37,7 @@ class _Search:
         if self.low_ms is None:
             return max(0, now_ms - max(_FIRST_AGE_MS, _GROWTH * age_ms))
         if self._is_near(age_ms):
-            return self.low_ms + 1  # what comes next is mostly the record itself
+            return self.low_ms + 1  # the next record is usually the one we look for
         return self.low_ms + (self.high_ms - self.low_ms) // 2
 
     def learn(self, asked_ms: int, found: Found, now_ms: int) -> None:
@@ -57,9 +56,9 @@ class _Search:
 
 
 def record_times(ask: Ask, positions: Mapping[Key, int], now_ms: int) -> dict[Key, int]:
-    """The time (ms since 1970) of the record at each position, about; of the one before where compaction removed it.
+    """The approximate timestamp (ms) of the record at each offset, or of the one before if compaction removed it.
 
-    Partitions that do not answer are left out, and those where records have no order in time.
+    Partitions that do not respond, or whose timestamps are out of order, are omitted.
     """
     searches = {key: _Search(offset, now_ms) for key, offset in positions.items()}
     left = set(searches)

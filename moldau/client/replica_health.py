@@ -1,6 +1,6 @@
-"""What `cluster health` and `doctor` ask about replicas beyond Metadata: damage, and which topics are compacted.
+"""What `cluster health` and `doctor` need besides Metadata: damaged replicas, and which topics are compacted.
 
-Both are best effort. A broker that does not respond, or a user without the right to ask, contributes nothing.
+Both are best effort. A broker that does not respond, or a user without permission, contributes nothing.
 """
 
 from __future__ import annotations
@@ -10,18 +10,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from moldau.client.broker_settings import broker_settings
+from moldau.client.broker_settings import TOPIC_RESOURCE, broker_settings, describe_configs
 from moldau.client.config import Connection
 from moldau.client.diagnosis import STEP_S
 from moldau.client.wire import Brokers
-from moldau.client.wire_topics import TOPIC_RESOURCE
 from moldau.core.base.errors import MoldauError
-from moldau.core.protocol.messages.describe_configs import (
-    DAMAGED_REPLICAS,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-)
+from moldau.core.protocol.messages.describe_configs import DAMAGED_REPLICAS
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,10 +44,9 @@ def damaged_replicas(connection: Connection) -> list[DamagedReplica]:
 
 def compacted_topics(connection: Connection, names: Iterable[str]) -> set[str]:
     """Those of `names` whose cleanup.policy includes compact."""
-    asked = [DescribeConfigsResource(TOPIC_RESOURCE, name, ["cleanup.policy"]) for name in names]
-    if asked:
+    if topics := list(names):
         with suppress(MoldauError, OSError), _brokers(connection) as brokers:
-            results = brokers.any.ask(DescribeConfigsRequest(asked), DescribeConfigsResponse).results
+            results = describe_configs(brokers.any, TOPIC_RESOURCE, topics, ["cleanup.policy"])
             return {each.resource_name for each in results for row in each.configs if "compact" in (row.value or "")}
     return set()
 

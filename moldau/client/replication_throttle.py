@@ -9,18 +9,20 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from moldau.client.broker_settings import alter_broker_settings, broker_settings
-from moldau.client.errors import Unreachable
-from moldau.client.propagation import read_until
-from moldau.client.reassignments import Key, Reassignment
-from moldau.client.wire import Brokers, checked
-from moldau.client.wire_topics import TOPIC_RESOURCE, all_topics, alter_settings
-from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.messages.describe_configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
+from moldau.client.broker_settings import (
+    TOPIC_RESOURCE,
+    alter_broker_settings,
+    alter_configs,
+    broker_settings,
+    describe_configs,
 )
+from moldau.client.cluster_state import all_topics
+from moldau.client.errors import Unreachable, checked
+from moldau.client.model import Key
+from moldau.client.propagation import read_until
+from moldau.client.reassignments import Reassignment
+from moldau.client.wire import Brokers
+from moldau.core.base.errors import ErrorCode
 
 LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
 RATES = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
@@ -81,9 +83,8 @@ def replica_lists(brokers: Brokers, topics: Iterable[str] | None = None) -> Repl
     """The throttled replicas of these topics, or of all whose configs the user may describe."""
     if topics is None:
         topics = [name for name, topic in all_topics(brokers).items() if "DESCRIBE_CONFIGS" in topic.may]
-    resources = [DescribeConfigsResource(TOPIC_RESOURCE, name, [LEADERS, FOLLOWERS]) for name in topics]
     lists: ReplicaLists = {}
-    for result in brokers.any.ask(DescribeConfigsRequest(resources), DescribeConfigsResponse).results:
+    for result in describe_configs(brokers.any, TOPIC_RESOURCE, topics, [LEADERS, FOLLOWERS]):
         if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # it was deleted meanwhile
             checked(result.error_code, result.error_message)
         for config in result.configs:
@@ -140,7 +141,7 @@ def _write_lists(brokers: Brokers, before: ReplicaLists, after: ReplicaLists, ti
     topics = {key[0] for key in {*before, *after} if before.get(key) != after.get(key)}
     for topic in sorted(topics):
         values = {name: ",".join(sorted(after[topic, name])) for name in (LEADERS, FOLLOWERS) if (topic, name) in after}
-        alter_settings(brokers, topic, values, [name for name in (LEADERS, FOLLOWERS) if name not in values])
+        alter_configs(brokers.any, TOPIC_RESOURCE, topic, values, sorted({LEADERS, FOLLOWERS} - values.keys()))
     if topics:  # the next change starts from what this broker reports
         expected = {key: entries for key, entries in after.items() if key[0] in topics}
         read_until(lambda: replica_lists(brokers, topics), lambda lists: lists == expected, timeout_s)

@@ -1,7 +1,7 @@
-"""Where a group is to go on: what --to says, and the plan it makes for each partition. Pure.
+"""Offset resets of a consumer group: parses --to and plans the new offset of each partition. Pure.
 
 earliest | latest | current | N (that offset) | +N | -N (from the committed offset) | @TIME (first record at or after:
-ms, or ISO-8601) | -PT1H30M (so long ago, ISO-8601)
+ms, or ISO-8601) | -PT1H30M (that long ago, ISO-8601)
 """
 
 from __future__ import annotations
@@ -11,14 +11,9 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING
 
+from moldau.client.model import Key, Topic
 from moldau.client.start import milliseconds
-
-if TYPE_CHECKING:
-    from moldau.client.admin import Topic
-
-Key = tuple[str, int]
 
 _DURATION = re.compile(r"-?P(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)S)?)?")
 _SECONDS = (604_800, 86_400, 3_600, 60, 1)
@@ -36,7 +31,7 @@ class To(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """`number`: an offset, how many records to move by, or milliseconds since 1970, by `kind`."""
+    """`number`: an offset, a shift in records or a timestamp in ms, depending on `kind`."""
 
     kind: To
     number: int = 0
@@ -58,7 +53,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """What a partition holds, [start, end); `at_time` is where the asked time is, -1 behind its last record."""
+    """A partition's offsets [start, end). `at_time`: the offset for the target time, -1 if it is after all records."""
 
     start: int
     end: int
@@ -66,7 +61,7 @@ class Bounds:
 
 
 def parse_target(text: str, now_ms: int) -> Target:
-    """Raises ValueError for what --to cannot be."""
+    """Parse the value of --to. Raises ValueError."""
     for kind in (To.EARLIEST, To.LATEST, To.CURRENT):
         if text == kind.value:
             return Target(kind)
@@ -87,9 +82,9 @@ def parse_target(text: str, now_ms: int) -> Target:
 
 
 def plan(target: Target, committed: Mapping[Key, int], bounds: Mapping[Key, Bounds]) -> list[Step]:
-    """One step for each of `bounds`, by topic and partition. Offsets are kept within what the partition holds.
+    """One step for each partition of `bounds`, sorted, with the new offset clamped to the bounds.
 
-    Raises ValueError where --to needs a committed offset and there is none.
+    Raises ValueError if the target needs a committed offset and there is none.
     """
     return [_step(target, key, committed.get(key), held) for key, held in sorted(bounds.items())]
 
@@ -120,7 +115,7 @@ def parse_topics(texts: Iterable[str]) -> dict[str, frozenset[int]]:
 
 
 def partitions_of(topics: Iterable[Topic], wanted: Mapping[str, frozenset[int]]) -> list[Key]:
-    """The partitions of `topics` that are meant, all of one where no number is. Raises ValueError for one too high."""
+    """The selected partitions of `topics`; no numbers means all. Raises ValueError for a missing partition."""
     keys: list[Key] = []
     for item in topics:
         numbers = {partition.id for partition in item.partitions}
@@ -141,14 +136,14 @@ def _step(target: Target, key: Key, current: int | None, held: Bounds) -> Step:
     elif target.kind is To.TIME:
         new = held.at_time if held.at_time >= 0 else held.end
     elif current is None and target.kind is To.SHIFT:
-        raise ValueError(f"{key[0]}-{key[1]} has no committed offset to move from")
+        raise ValueError(f"{key[0]}-{key[1]} has no committed offset to shift from")
     else:
         new = (held.end if current is None else current) + target.number
     return Step(*key, current, min(max(held.start, new), held.end))
 
 
 def duration_s(text: str) -> int:
-    """Seconds of so long ago: -PT1H30M, -P2D; ages at most, which is before all records. Raises ValueError."""
+    """The seconds of a duration such as -PT1H30M or -P2D, capped at an age older than any record. Raises ValueError."""
     match = _DURATION.fullmatch(text)
     numbers = match.groups() if match is not None else ()
     if not any(numbers) or text.endswith("T"):

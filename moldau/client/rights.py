@@ -1,7 +1,7 @@
-"""Checks a program's rights at its start, and lists all that are missing as `moldau acl create` commands.
+"""Checks a program's permissions at startup, and lists all missing ones as `moldau acl create` commands.
 
-Without this check they show one at a time, some only after a timeout. The check is advisory: what the cluster does not
-reveal counts as allowed, and a later request reports it (see `denials`).
+Without this check they show up one at a time, some only after a timeout. The check is advisory: whatever the cluster
+does not reveal counts as allowed, and a later request reports it.
 """
 
 from __future__ import annotations
@@ -12,17 +12,16 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from moldau.client.cluster_state import topic_metadata
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers
+from moldau.client.model import may
+from moldau.client.wire import GROUP_KEY, TRANSACTION_KEY, Brokers, find_coordinator
 from moldau.core.base.errors import ErrorCode, MoldauError
-from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.security.acl import Operation
 
 logger = logging.getLogger("moldau.client")
 
 CHECK_TIMEOUT_S = 3.0
-NOT_TOLD = -(1 << 31)
 # Not taken from `denials`, which loads librdkafka: the event store works without it.
 TOPIC, GROUP, TRANSACTIONAL_ID = "topic", "group", "transactional-id"
 CODES = {
@@ -30,15 +29,15 @@ CODES = {
     GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
     TRANSACTIONAL_ID: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 }
-_KEY_TYPES = {GROUP: 0, TRANSACTIONAL_ID: 1}
+_KEY_TYPES = {GROUP: GROUP_KEY, TRANSACTIONAL_ID: TRANSACTION_KEY}
 
 
 class Right(NamedTuple):
-    """Operations on a resource, in the words of `moldau acl create`. `create` counts only while a topic is missing.
+    """Operations on a resource, in the syntax of `moldau acl create`. `create` counts only while a topic is missing.
 
     `prefix`: the ACL to recommend is for this prefix of the name. `optional`: operations that not every use needs; they
     are recommended only along with others, to a user who has none of them. `is_vital`: False if a program can work
-    without this right, at least for a time, so that its absence is a warning and does not stop the start.
+    without this permission for a time, so that its absence is only a warning.
     """
 
     operations: str
@@ -66,7 +65,7 @@ def require_rights(connection: Connection, rights: Sequence[Right]) -> None:
 
 
 def is_denial(error: BaseException) -> bool:
-    """Whether it is librdkafka's error for a missing right, which trying again does not cure."""
+    """Whether this is an authorization error of librdkafka, which a retry does not fix."""
     from confluent_kafka import KafkaError, KafkaException
 
     cause = error.args[0] if isinstance(error, KafkaException) and error.args else None
@@ -75,7 +74,7 @@ def is_denial(error: BaseException) -> bool:
 
 def explanation(connection: Connection, missing: Sequence[Right]) -> str:
     """The error message for rights that are missing."""
-    return f"Authorization failed: it takes {missing[0]}. {_advice(connection, missing)}"
+    return f"Authorization failed: requires {missing[0]}. {_advice(connection, missing)}"
 
 
 def _advice(connection: Connection, missing: Sequence[Right]) -> str:
@@ -108,12 +107,7 @@ def missing_rights(connection: Connection, rights: Sequence[Right]) -> list[Righ
 
 
 def _missing_on_topic(connection: Connection, brokers: Brokers, right: Right) -> Right | None:
-    request = MetadataRequest(
-        [MetadataRequestTopic(name=right.name)],
-        allow_auto_topic_creation=False,
-        include_topic_authorized_operations=True,
-    )
-    (topic,) = brokers.any.ask(request, MetadataResponse).topics
+    (topic,) = topic_metadata(brokers, right.name).topics
     if topic.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, CODES[TOPIC]):
         return None
     is_hidden = topic.error_code == CODES[TOPIC]
@@ -121,8 +115,7 @@ def _missing_on_topic(connection: Connection, brokers: Brokers, right: Right) ->
     def is_denied(word: str) -> bool:
         if is_hidden:
             return True
-        bits = topic.topic_authorized_operations
-        if bits == NOT_TOLD or bits >> Operation[word.upper().replace("-", "_")] & 1:
+        if may(topic.topic_authorized_operations, Operation[word.upper().replace("-", "_")]):
             return False
         return word != "create" or (topic.error_code != ErrorCode.NONE and not _may_create(connection, right.name))
 
@@ -150,8 +143,7 @@ def _may_create(connection: Connection, topic: str) -> bool:
 
 def _missing_on_id(brokers: Brokers, right: Right) -> Right | None:
     """FindCoordinator needs DESCRIBE, which READ and WRITE imply."""
-    request = FindCoordinatorRequest(key_type=_KEY_TYPES[right.kind], coordinator_keys=[right.name])
-    (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+    found = find_coordinator(brokers, _KEY_TYPES[right.kind], right.name)
     return right if found.error_code == CODES[right.kind] else None
 
 

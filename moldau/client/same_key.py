@@ -1,10 +1,8 @@
-"""Records that differ in their values only, as a batch holds them: thousands are written in a few steps.
+"""Encodes thousands of records that share a key with a few C-level calls.
 
-A record is
+    length, attributes: 0, timestamp delta: 0 | offset delta | key, value length | value | header count: 0
 
-    length, attributes: 0, time: 0 | place in the batch | key, length of the value | value | headers: 0
-
-so that all but place and value depend on the length of the value alone. Those pieces are kept by length.
+Everything except the offset delta and the value depends only on the value's length, and is cached by length.
 """
 
 from __future__ import annotations
@@ -14,20 +12,20 @@ from itertools import chain, pairwise
 
 from moldau.core.protocol.primitives import zigzag
 
-# Records of one batch, at most: for each place its number is kept.
+# The most records in one batch. The encoding of each offset delta is precomputed.
 MOST = 1 << 14
 
 _PLACES = [zigzag(place) for place in range(MOST)]
-# Where the number of the place gets a byte longer.
+# The offset deltas at which the varint grows by a byte.
 _LONGER = (0, 1 << 6, 1 << 13, MOST)
-_KEPT = 1 << 12  # lengths for which the pieces are kept
+_KEPT = 1 << 12  # value lengths whose pieces are cached
 _BEFORE_PLACE, _NO_HEADERS = b"\0\0", b"\0"
 
 
 class _Pieces(dict[int, bytes]):
-    """The piece before the value, or with `place_size` the one before the place, by the length of the value.
+    """By value length: the bytes before the value or, with `place_size`, those before the offset delta.
 
-    The latter begins with the end of the record before: one piece less for each record.
+    The latter start with the end of the previous record, which saves one piece per record.
     """
 
     def __init__(self, key: bytes, place_size: int = 0) -> None:
@@ -54,7 +52,7 @@ class SameKey:
         self._before_place = [_Pieces(written, size).__getitem__ for size in (1, 2, 3)]
 
     def write(self, first: int, values: Sequence[bytes]) -> bytes:
-        """The records, of which the first has the place `first` in its batch. The last place is below `MOST`."""
+        """Encode records whose offset deltas start at `first`. The last delta must be below `RECORDS_MAX`."""
         if not values:
             return b""
         sizes = list(map(len, values))

@@ -1,4 +1,4 @@
-"""Where `consume` starts: what -o says, and the offset it means in a partition. Pure.
+"""Where `consume` starts: parses -o and resolves it to an offset. Pure.
 
 start | end | -N (N before the end) | N (that offset) | @TIME (first record at or after: ms, or ISO-8601)
 """
@@ -24,7 +24,7 @@ class From(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """`number`: records before the end, an offset, or milliseconds since 1970, by `kind`."""
+    """`number`: records before the end, an offset or a timestamp in ms, depending on `kind`."""
 
     kind: From
     number: int = 0
@@ -41,7 +41,7 @@ class Start:
 
 
 def parse_start(text: str) -> Start:
-    """Raises ValueError for what -o cannot be."""
+    """Parse the value of -o. Raises ValueError."""
     if text in ("start", "earliest", "beginning"):
         return Start(From.START)
     if text in ("end", "latest"):
@@ -55,14 +55,14 @@ def parse_start(text: str) -> Start:
 
 
 def milliseconds(text: str) -> int:
-    """Milliseconds since 1970 of such a number, or of an ISO-8601 time; 0 for what is earlier. Raises ValueError."""
+    """A timestamp in ms from a number or an ISO-8601 time; 0 for times before 1970. Raises ValueError."""
     if text.isascii() and text.isdigit():
         if len(text) > _DIGITS_MAX or int(text) > _MS_MAX:
-            raise ValueError(f"{text[:40]!r} is later than any time that a record can have")
+            raise ValueError(f"{text[:40]!r} is too large for a timestamp")
         return int(text)
     try:
         moment = datetime.fromisoformat(text)
-        # A time without a zone is the user's own.
+        # A time without a zone is local time.
         seconds = (moment.astimezone() if moment.tzinfo is None else moment.astimezone(UTC)).timestamp()
     except (ValueError, OverflowError):
         raise ValueError(f"{text!r} is neither milliseconds since 1970 nor an ISO-8601 time") from None

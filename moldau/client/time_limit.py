@@ -1,4 +1,4 @@
-"""A time limit for calls of confluent-kafka that do not keep to their own."""
+"""A timeout for confluent-kafka calls that ignore their own."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from moldau.client.errors import NoAnswer
 def call_within(limit_s: float, what: str, call: Callable[[], object]) -> None:
     """Call `call` and raise what it raises, or NoAnswer after `limit_s`.
 
-    A call that takes longer cannot be stopped. It goes on in its own thread, which does not hold up the end of the
-    process; whatever it works on must not be used again.
+    A call that takes longer cannot be stopped. It continues in a daemon thread, and the client that it uses must not be
+    used again.
     """
     failures: list[BaseException] = []
 
@@ -26,6 +26,6 @@ def call_within(limit_s: float, what: str, call: Callable[[], object]) -> None:
     thread.start()
     thread.join(limit_s)
     if thread.is_alive():
-        raise NoAnswer(f"{what}: no answer within {limit_s:g} s")
+        raise NoAnswer(f"{what}: no response within {limit_s:g} s")
     if failures:
         raise failures[0]

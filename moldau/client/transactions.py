@@ -1,7 +1,7 @@
-"""Transactions over `wire`, as plain values: shown, found hanging, aborted.
+"""List, describe and abort transactions. Rejections are raised as KafkaError.
 
-A transaction hangs when it is open in a partition and its coordinator knows nothing of that: readers of committed
-records wait there for ever. Refusals come out as `moldau.core.base.errors.KafkaError`.
+A transaction is hanging (KIP-664) if it is open in a partition but unknown to its coordinator. It blocks read_committed
+consumers forever.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound
-from moldau.client.wire import BrokerLink, Brokers, checked
+from moldau.client.errors import NotFound, checked
+from moldau.client.link import BrokerLink
+from moldau.client.model import Key
+from moldau.client.wire import TRANSACTION_KEY, Brokers, find_coordinator
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
@@ -24,7 +26,6 @@ from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsResponse,
     TransactionState,
 )
-from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -35,12 +36,9 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersResponse,
 )
 
-TRANSACTION = 1  # the kind of coordinator
 ENDED_BY_COORDINATOR = ("Ongoing", "PrepareCommit", "PrepareAbort")
 RETRIABLE = (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 RETRY_S = 0.1
-
-Partition = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +53,7 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """What its coordinator knows. Times in milliseconds; a start of -1 where none is open."""
+    """The coordinator's view. Times are in milliseconds; `started_ms` is -1 if no transaction is open."""
 
     transactional_id: str
     producer_id: int
@@ -64,14 +62,14 @@ class Transaction:
     timeout_ms: int
     started_ms: int
     coordinator: int
-    partitions: tuple[Partition, ...]
+    partitions: tuple[Key, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """A transaction that is open in a partition, as its leader knows it."""
+    """An open transaction in one partition, as the leader sees it."""
 
-    partition: Partition
+    partition: Key
     leader: int
     start_offset: int
     producer_id: int
@@ -81,7 +79,7 @@ class Open:
 
 
 def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: int = -1) -> list[Listed]:
-    """All transactional ids, or those in some states, or whose transaction runs for longer."""
+    """All transactional ids, optionally filtered by state and by duration."""
     with Brokers(connection) as brokers:
         return _listed(brokers, ListTransactionsRequest(list(states), duration_filter=longer_ms))
 
@@ -89,13 +87,13 @@ def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: 
 def _listed(brokers: Brokers, request: ListTransactionsRequest) -> list[Listed]:
     found: list[Listed] = []
     for node_id in sorted(brokers.nodes()):
-        answer = brokers.node(node_id).ask(request, ListTransactionsResponse)
-        checked(answer.error_code)
-        if answer.unknown_state_filters:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(answer.unknown_state_filters)}")
+        response = brokers.node(node_id).ask(request, ListTransactionsResponse)
+        checked(response.error_code)
+        if response.unknown_state_filters:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
         found += [
             Listed(each.transactional_id, each.producer_id, each.transaction_state, node_id)
-            for each in answer.transaction_states
+            for each in response.transaction_states
         ]
     return found
 
@@ -121,21 +119,20 @@ def _described(brokers: Brokers, transactional_id: str) -> tuple[int, Transactio
     request = DescribeTransactionsRequest([transactional_id])
     (state,) = brokers.node(node_id).ask(request, DescribeTransactionsResponse).transaction_states
     if state.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
-        raise NotFound(f"transactional id {transactional_id} is not there")
+        raise NotFound(f"transactional id {transactional_id} does not exist")
     checked(state.error_code)
     return node_id, state
 
 
 def coordinator(brokers: Brokers, transactional_id: str) -> int:
     """The id of the broker that coordinates it. Raises KafkaError."""
-    request = FindCoordinatorRequest(key_type=TRANSACTION, coordinator_keys=[transactional_id])
-    (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+    found = find_coordinator(brokers, TRANSACTION_KEY, transactional_id)
     checked(found.error_code, found.error_message)
     return found.node_id
 
 
 def hanging(connection: Connection, older_ms: int) -> list[Open]:
-    """Transactions that are open in a partition, got nothing for `older_ms`, and are unknown to their coordinator."""
+    """Hanging transactions that have written nothing for `older_ms`."""
     latest_ms = time.time_ns() // 1_000_000 - older_ms
     with Brokers(connection) as brokers:
         return _without_coordinator(brokers, [each for each in _open(brokers) if each.last_ms <= latest_ms])
@@ -153,7 +150,7 @@ def _without_coordinator(brokers: Brokers, found: Sequence[Open]) -> list[Open]:
     return [each for each in found if not _is_known(brokers, names.get(each.producer_id), each.partition)]
 
 
-def _is_known(brokers: Brokers, name: str | None, partition: Partition) -> bool:
+def _is_known(brokers: Brokers, name: str | None, partition: Key) -> bool:
     """Whether a coordinator is going to end the transaction in that partition."""
     if name is None:
         return False
@@ -163,7 +160,7 @@ def _is_known(brokers: Brokers, name: str | None, partition: Partition) -> bool:
 
 
 def _open(brokers: Brokers) -> Iterator[Open]:
-    """Everything that is open in any partition."""
+    """The open transactions of all partitions."""
     by_leader: dict[int, dict[str, list[int]]] = {}
     for topic in brokers.any.ask(MetadataRequest(topics=None), MetadataResponse).topics:
         for part in topic.partitions:
@@ -190,22 +187,24 @@ def _open_on(link: BrokerLink, leader: int, topics: dict[str, list[int]]) -> Ite
                     )
 
 
-def end_hanging(connection: Connection, partition: Partition, start_offset: int) -> Open:
-    """Abort in one partition the transaction that hangs there since an offset. Raises NotFound, KafkaError.
+def end_hanging(connection: Connection, partition: Key, start_offset: int) -> Open:
+    """Abort the hanging transaction that starts at an offset of one partition. Raises NotFound, KafkaError.
 
-    One that its coordinator knows is refused: its producer may still commit it, and would lose what is in there.
+    One that its coordinator knows is rejected: its producer may still commit it, and would lose these records.
     """
     with Brokers(connection) as brokers:
         wanted = partition, start_offset
         found = next((each for each in _open(brokers) if (each.partition, each.start_offset) == wanted), None)
         if found is None:
-            raise NotFound(f"no transaction that is open in {partition[0]}-{partition[1]} began at {start_offset}")
+            raise NotFound(f"no open transaction in {partition[0]}-{partition[1]} starts at offset {start_offset}")
         if not _without_coordinator(brokers, [found]):
-            raise KafkaError(ErrorCode.INVALID_TXN_STATE, "it does not hang: abort it by its transactional id")
+            raise KafkaError(
+                ErrorCode.INVALID_TXN_STATE, "the transaction is not hanging: abort it by its transactional id"
+            )
         marker_topics = [WritableTxnMarkerTopic(partition[0], [partition[1]])]
         marker = WritableTxnMarker(found.producer_id, found.epoch, False, marker_topics, found.coordinator_epoch)
-        answer = brokers.node(found.leader).ask(WriteTxnMarkersRequest([marker]), WriteTxnMarkersResponse)
-    for result in answer.markers:
+        response = brokers.node(found.leader).ask(WriteTxnMarkersRequest([marker]), WriteTxnMarkersResponse)
+    for result in response.markers:
         for topic in result.topics:
             for part in topic.partitions:
                 checked(part.error_code)
@@ -213,14 +212,14 @@ def end_hanging(connection: Connection, partition: Partition, start_offset: int)
 
 
 def fence(connection: Connection, transactional_id: str) -> None:
-    """Fence the producer of a transactional id; what it has open is aborted. Raises NotFound, KafkaError."""
+    """Fence the producer of a transactional id, which aborts its open transaction. Raises NotFound, KafkaError."""
     deadline = time.monotonic() + connection.timeout_s
     with Brokers(connection) as brokers:
         node_id, state = _described(brokers, transactional_id)
         request = InitProducerIdRequest(transactional_id, state.transaction_timeout_ms)
         while True:
-            answer = brokers.node(node_id).ask(request, InitProducerIdResponse)
-            if answer.error_code not in RETRIABLE or time.monotonic() >= deadline:
+            response = brokers.node(node_id).ask(request, InitProducerIdResponse)
+            if response.error_code not in RETRIABLE or time.monotonic() >= deadline:
                 break
-            time.sleep(RETRY_S)  # the abort is on its way
-    checked(answer.error_code)
+            time.sleep(RETRY_S)  # the abort is in progress
+    checked(response.error_code)

@@ -1,7 +1,4 @@
-"""SCRAM users and delegation tokens over `wire`, as plain values. A password is salted here and never sent.
-
-Refusals come out as `moldau.core.base.errors.KafkaError`.
-"""
+"""SCRAM users and delegation tokens. Passwords are salted here and never sent. Rejections are raised as KafkaError."""
 
 from __future__ import annotations
 
@@ -10,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound
-from moldau.client.wire import Brokers, checked
+from moldau.client.errors import NotFound, checked
+from moldau.client.wire import Brokers
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
@@ -52,7 +49,7 @@ AT_ONCE = -1
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """Iterations by the name of each mechanism that the user has a password for."""
+    """`mechanisms`: the iteration count of each mechanism that the user has credentials for."""
 
     name: str
     mechanisms: dict[str, int]
@@ -60,7 +57,7 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A delegation token; times in milliseconds since 1970. `secret` proves its owner."""
+    """A delegation token. Timestamps are in milliseconds; `secret` is its HMAC."""
 
     id: str
     owner: str
@@ -73,15 +70,15 @@ class Token:
 
 
 def users(connection: Connection, names: Sequence[str] = ()) -> list[User]:
-    """Those with these names, or all. Raises NotFound for one that is not there."""
+    """The named users, or all. Raises NotFound for a missing one."""
     request = DescribeUserScramCredentialsRequest([UserName(name) for name in names] or None)
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(request, DescribeUserScramCredentialsResponse)
-    checked(answer.error_code, answer.error_message)
+        response = brokers.any.ask(request, DescribeUserScramCredentialsResponse)
+    checked(response.error_code, response.error_message)
     found: list[User] = []
-    for each in answer.results:
+    for each in response.results:
         if each.error_code == ErrorCode.RESOURCE_NOT_FOUND:
-            raise NotFound(f"there is no user {each.user} with a SCRAM password")
+            raise NotFound(f"user {each.user} has no SCRAM credentials")
         checked(each.error_code, each.error_message)
         infos = sorted((info.mechanism, info.iterations) for info in each.credential_infos)
         found.append(User(each.user, {Mechanism(number).sasl_name: iterations for number, iterations in infos}))
@@ -89,7 +86,7 @@ def users(connection: Connection, names: Sequence[str] = ()) -> list[User]:
 
 
 def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[Mechanism]) -> None:
-    """Let a user in by this password, new or not."""
+    """Create or update a user's credentials."""
     upsertions = []
     for mechanism in mechanisms:
         salt = secrets.token_bytes(SALT_BYTES)
@@ -99,13 +96,13 @@ def set_password(connection: Connection, name: str, password: str, mechanisms: S
 
 
 def delete_user(connection: Connection, name: str, mechanisms: Sequence[Mechanism]) -> None:
-    """Take a user's passwords away."""
+    """Delete a user's credentials."""
     deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in mechanisms]
     _alter(connection, [AlterUserScramCredentialsRequest([each]) for each in deletions])
 
 
 def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsRequest]) -> None:
-    """One request for each mechanism: a user may stand in a request once."""
+    """One request per mechanism: a user may appear only once in a request."""
     with Brokers(connection) as brokers:
         for request in requests:
             for result in brokers.any.ask(request, AlterUserScramCredentialsResponse).results:
@@ -115,7 +112,7 @@ def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsR
 def create_token(
     connection: Connection, owner: str | None, renewers: Sequence[str], lifetime_ms: int = LONGEST
 ) -> Token:
-    """A token that speaks for `owner`, or for whoever asks."""
+    """Create a token for `owner`, or for the caller."""
     request = CreateDelegationTokenRequest(
         owner_principal_type=USER if owner else None,
         owner_principal_name=owner,
@@ -138,11 +135,11 @@ def create_token(
 
 
 def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[Token]:
-    """Tokens that concern these users, or all that may be seen."""
+    """The tokens of these owners, or all that the caller may describe."""
     asked = [DescribeDelegationTokenOwner(USER, name) for name in owners] or None
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
-    _checked(answer.error_code)
+        response = brokers.any.ask(DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
+    _checked(response.error_code)
     return [
         Token(
             each.token_id,
@@ -154,28 +151,28 @@ def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[Token]:
             each.max_timestamp,
             bytes(each.hmac),
         )
-        for each in answer.tokens
+        for each in response.tokens
     ]
 
 
 def renew_token(connection: Connection, token_id: str, period_ms: int = LONGEST) -> int:
-    """Have a token last longer; when it expires now. Raises NotFound."""
+    """Renew a token and return its new expiry time. Raises NotFound."""
     request = RenewDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
     with Brokers(connection) as brokers:
-        answer = brokers.any.ask(request, RenewDelegationTokenResponse)
-    _checked(answer.error_code)
-    return answer.expiry_timestamp_ms
+        response = brokers.any.ask(request, RenewDelegationTokenResponse)
+    _checked(response.error_code)
+    return response.expiry_timestamp_ms
 
 
 def expire_token(connection: Connection, token_id: str, period_ms: int = AT_ONCE) -> None:
-    """End a token, after a while or at once. Raises NotFound."""
+    """Expire a token after a period, or at once. Raises NotFound."""
     request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
     with Brokers(connection) as brokers:
         _checked(brokers.any.ask(request, ExpireDelegationTokenResponse).error_code)
 
 
 def _token_secret(connection: Connection, token_id: str) -> bytes:
-    """Brokers ask for the secret; people name a token by its id, which anybody may see them type."""
+    """Requests name a token by its HMAC; users name it by its id, which is not secret."""
     found = next((each for each in tokens(connection) if each.id == token_id), None)
     if found is None:
         raise NotFound(f"there is no delegation token {token_id} that you may see")
@@ -183,8 +180,8 @@ def _token_secret(connection: Connection, token_id: str) -> bytes:
 
 
 _EXPLANATIONS = {
-    ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED: "there are no delegation tokens without delegation.token.secret.key",
-    ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: "tokens are for who logged in, and not with a token",
+    ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED: "delegation tokens are disabled: set delegation.token.secret.key",
+    ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: "token requests need a login that is not itself a delegation token",
 }
 
 

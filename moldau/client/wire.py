@@ -1,24 +1,20 @@
-"""Requests in our own codec to the brokers of a cluster, for the few things that confluent-kafka cannot ask (log
-directories, the metadata quorum, offsets to be deleted).
-
-Lives here: which broker is asked. One connection is `link.py`'s.
-"""
+"""A pool of blocking connections to the brokers of one cluster, for requests in our own codec."""
 
 from __future__ import annotations
 
-from types import TracebackType
 from typing import Self
 
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NoAnswer, NotListening, Unreachable
-from moldau.client.link import ANSWER_MAX, NONCE_BYTES, BrokerLink, NotSpoken, checked
+from moldau.client.link import BrokerLink
+from moldau.core.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
-__all__ = ["ANSWER_MAX", "NONCE_BYTES", "BrokerLink", "Brokers", "NotSpoken", "checked"]
+GROUP_KEY, TRANSACTION_KEY = 0, 1  # the key types of FindCoordinator
 
 
 class Brokers:
-    """Links to the brokers of one cluster, by node id. Use as a context manager."""
+    """Connections by node id, opened on first use. Use as a context manager."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -29,9 +25,7 @@ class Brokers:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -40,25 +34,25 @@ class Brokers:
 
     @property
     def any(self) -> BrokerLink:
-        """A link to the first of the bootstrap servers that answered. Raises Unreachable."""
+        """A connection to the first bootstrap server that responds. Raises Unreachable."""
         if self._first is None or self._first.is_broken:
             self._first = self._first_that_answers()
         return self._first
 
     def refresh(self) -> None:
-        """Ask for the brokers again when they are needed. For who keeps the links for long."""
+        """Discard the cached broker list. For pools that stay open for long."""
         self._metadata = None
 
     def _first_that_answers(self) -> BrokerLink:
         servers = self._connection.bootstrap.split(",")
-        # One that is silent leaves some of the time to the others.
+        # A silent server must leave time for the others.
         share_s = self._connection.timeout_s / len(servers)
         problems: list[Unreachable] = []
         for server in servers:
             try:
                 link = self._link(split_address(server), share_s)
                 if len(servers) > 1:
-                    link.greet(share_s)  # a stopped process, and a proxy without a broker, take connections too
+                    link.greet(share_s)  # a frozen process or a proxy without a broker also accepts connections
                 return link
             except Unreachable as error:
                 problems.append(error)
@@ -77,7 +71,7 @@ class Brokers:
         try:
             return self._link(nodes[node_id], self._connection.timeout_s)
         except NotListening as error:
-            raise Unreachable(str(error)) from None  # the cluster answers: its address may be the trouble
+            raise Unreachable(str(error)) from None  # the cluster responds: the address may be wrong
 
     def metadata(self) -> MetadataResponse:
         """Brokers and controller; no topics."""
@@ -96,3 +90,10 @@ class Brokers:
             timeout_s = self._connection.timeout_s
             self._links[address] = BrokerLink(address, client_id, timeout_s, settings, connect_s=connect_s)
         return self._links[address]
+
+
+def find_coordinator(brokers: Brokers, key_type: int, key: str) -> Coordinator:
+    """The coordinator of a group or transactional id. The caller checks its error code."""
+    request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
+    (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+    return found

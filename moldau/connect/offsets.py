@@ -15,7 +15,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
-from moldau.client.wire_admin import delete_committed
+from moldau.client.group_state import delete_committed
 from moldau.connect.config import ConnectorConfig, WorkerSettings
 from moldau.connect.connector import SinkConnector
 from moldau.connect.offsets_topic import offsets_topic

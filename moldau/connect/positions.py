@@ -18,7 +18,8 @@ from confluent_kafka import KafkaException
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import EARLIEST, LATEST
 from moldau.connect.records import Partition, Position, Positions, Scalar
 from moldau.core.base.errors import ConfigError, ErrorCode
 

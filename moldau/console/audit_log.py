@@ -9,7 +9,8 @@ from typing import Any, NamedTuple
 
 from moldau.client.broker_settings import broker_settings
 from moldau.client.config import Connection
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import EARLIEST, LATEST
 from moldau.client.wire import Brokers
 
 SETTING = "moldau.audit.topic"

@@ -14,7 +14,8 @@ from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.diagnosis import FULL_BYTES
 from moldau.client.group_lag import GroupLag
-from moldau.client.wire_admin import LogDirectory, Quorum
+from moldau.client.log_dirs import LogDirectory
+from moldau.client.wire_admin import Quorum
 from moldau.console.trends import Direction, Trends
 from moldau.console.watching import Seen, disk_name
 from moldau.core.base.errors import ErrorCode

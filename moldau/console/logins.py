@@ -13,10 +13,13 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any, TypeVar
 
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
+from moldau.client.login import CONNECTION_SETTINGS
 from moldau.client.wire import Brokers
 from moldau.console.cache import Cache, Clock, Timed
 from moldau.console.targets import Target
@@ -77,6 +80,11 @@ class Login:
             self._idle.append((time.monotonic(), brokers))
         else:
             brokers.__exit__(None, None, None)
+
+    def admin(self) -> Cluster:
+        """An admin client for changes to topics. It gets only known settings, because librdkafka rejects others."""
+        settings = {key: value for key, value in self.connection.settings.items() if key in CONNECTION_SETTINGS}
+        return Cluster(replace(self.connection, settings=settings))
 
     def _idle_brokers(self) -> Brokers | None:
         while self._idle:

@@ -11,7 +11,8 @@ from datetime import UTC, datetime
 from moldau.client.cluster_state import cluster_state
 from moldau.client.errors import NotFound
 from moldau.client.group_state import commit, one_group
-from moldau.client.offsets_by_time import EARLIEST, LATEST, offsets_by_time
+from moldau.client.model import EARLIEST, LATEST
+from moldau.client.offsets_by_time import offsets_by_time
 from moldau.client.reset import Bounds, Step, Target, To, parse_target, parse_topics, plan, read_plan
 from moldau.client.wire import Brokers
 from moldau.console.failures import PageError

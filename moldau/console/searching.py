@@ -14,7 +14,8 @@ from dataclasses import dataclass, field
 from threading import Event
 from typing import NamedTuple
 
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader, OffsetOutOfRange, Part
+from moldau.client.fetching import BulkReader, OffsetOutOfRange, Part
+from moldau.client.model import EARLIEST, LATEST
 from moldau.console.expressions import Names
 from moldau.console.records import Reader, Shown
 

@@ -9,9 +9,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
-from moldau.client.cluster_state import ClusterState, may
+from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.client.group_lag import SINK_GROUP_PREFIX
+from moldau.client.model import may
 from moldau.console.cache import Timed
 from moldau.console.failures import PageError
 from moldau.console.page import Context

@@ -11,14 +11,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from moldau.client.cluster_state import ClusterState, cluster_state, may
-from moldau.client.errors import Unreachable
+from moldau.client.cluster_state import ClusterState, cluster_state
+from moldau.client.errors import NotSpoken, Unreachable
 from moldau.client.group_lag import GroupLag, LagReader
 from moldau.client.group_state import all_groups
-from moldau.client.link import NotSpoken
-from moldau.client.offsets_by_time import LATEST, offsets_by_time
+from moldau.client.log_dirs import LogDirectory, broker_directories
+from moldau.client.model import LATEST, may
+from moldau.client.offsets_by_time import offsets_by_time
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import LogDirectory, Quorum, broker_directories, quorum_state
+from moldau.client.wire_admin import Quorum, quorum_state
 from moldau.console.cache import Timed
 from moldau.console.logins import Login
 from moldau.console.trends import Series, Trends

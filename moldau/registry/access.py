@@ -17,10 +17,10 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from moldau.client.config import Connection
-from moldau.client.errors import LoginFailed
+from moldau.client.errors import LoginFailed, checked
 from moldau.client.login import mechanism_of
 from moldau.client.mechanisms import PASSWORDS, accepted_mechanisms, without_login
-from moldau.client.wire import Brokers, checked
+from moldau.client.wire import Brokers
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse

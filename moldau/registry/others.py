@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable
-from moldau.client.wire import Brokers, checked
+from moldau.client.errors import Unreachable, checked
+from moldau.client.wire import Brokers
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse

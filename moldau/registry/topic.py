@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader, OffsetOutOfRange
+from moldau.client.fetching import BulkReader, OffsetOutOfRange
+from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.registry.parsing import Parser
 from moldau.registry.state import State

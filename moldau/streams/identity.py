@@ -17,8 +17,8 @@ from contextlib import suppress
 from itertools import count
 
 from moldau.client.config import Connection
+from moldau.client.group_state import coordinator_of
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import coordinator_of
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
 from moldau.streams import state_dir
 

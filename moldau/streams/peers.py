@@ -17,10 +17,10 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from moldau.client.admin import Member
 from moldau.client.config import split_address
 from moldau.client.errors import NoAddress
 from moldau.client.http_client import HttpClient, HttpFailure
+from moldau.client.model import Member
 from moldau.core.base.errors import MoldauError
 from moldau.worker.http import Refused
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from threading import Event, Thread
 
 from moldau.client.config import Connection
-from moldau.client.wire_admin import delete_records
+from moldau.client.offsets_by_time import delete_records
 from moldau.core.base.errors import MoldauError
 
 logger = logging.getLogger("moldau.streams")

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from moldau.client.config import Connection, split_address
-from moldau.client.wire_admin import classic_members
+from moldau.client.group_state import CLASSIC, describe_group
 from moldau.core.base.memory import keep_freed_memory
 from moldau.streams.engine import Engine
 from moldau.streams.peers import Peers, reachable
@@ -60,7 +60,7 @@ def run(
 def _listener(app: str, worker: Worker, http: str | None) -> HttpListener:
     from moldau.worker.http_server import HttpListener
 
-    peers = Peers(lambda: classic_members(worker.connection, app), lambda: worker.member)
+    peers = Peers(lambda: describe_group(worker.connection, app, CLASSIC).members, lambda: worker.member)
     routes = http_routes(lambda: worker.engine, counted(lambda: worker.engine, app), peers)
     host, port = split_address(http or HTTP_ADDRESS)
     try:

@@ -27,7 +27,8 @@ from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID, denial, naming
 from moldau.client.errors import Unreachable
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader, OffsetOutOfRange, Part
+from moldau.client.fetching import BulkReader, OffsetOutOfRange, Part
+from moldau.client.model import EARLIEST, LATEST
 from moldau.client.rights import Right, require_rights
 from moldau.client.time_limit import call_within
 from moldau.core.base.errors import ErrorCode, KafkaError

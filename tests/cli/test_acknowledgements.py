@@ -7,7 +7,7 @@ from confluent_kafka import KafkaException
 
 from moldau.cli.acknowledgements import Acknowledgements
 from moldau.client.config import Connection
-from moldau.client.trouble_watch import TroubleWatch
+from moldau.client.diagnosis import TroubleWatch
 
 
 class Clock:

@@ -10,10 +10,12 @@ import pytest
 from moldau.cli import cluster as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client import replica_health, wire_admin
-from moldau.client.admin import Partition, Topic
+from moldau.client import features, log_dirs, replica_health, wire_admin
 from moldau.client.errors import LoginFailed, NotListening
-from moldau.client.wire_admin import LogDirectory, Quorum, Replica, ServedApi
+from moldau.client.features import ServedApi
+from moldau.client.log_dirs import LogDirectory
+from moldau.client.model import Partition, Topic
+from moldau.client.wire_admin import Quorum, Replica
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.fake_cluster import FakeCluster
 
@@ -160,9 +162,9 @@ def test_only_a_broker_that_is_away_is_forgotten(
 def test_what_our_own_codec_asks(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(wire_admin, "log_directories", lambda _: [LogDirectory(1, "/d", 0, 2, 300, 1000, 700)])
+    monkeypatch.setattr(log_dirs, "log_directories", lambda _: [LogDirectory(1, "/d", 0, 2, 300, 1000, 700)])
     monkeypatch.setattr(wire_admin, "quorum", lambda _: Quorum(1, 5, 9, (Replica(1, "dir", "leader", 9, 0),)))
-    monkeypatch.setattr(wire_admin, "served_apis", lambda _: [ServedApi(0, "Produce", 3, 13)])
+    monkeypatch.setattr(features, "served_apis", lambda _: [ServedApi(0, "Produce", 3, 13)])
     assert run(["cluster", "logdirs"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1].split() == ["1", "/d", "0", "2", "300", "700", "1000"]
     assert run(["cluster", "quorum"]) == Exit.OK

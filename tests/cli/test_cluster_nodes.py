@@ -10,11 +10,10 @@ import pytest
 from moldau.cli import cluster_nodes as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client import cluster_nodes, wire_admin
-from moldau.client.admin import Config, Partition, Topic
-from moldau.client.cluster_nodes import Nodes
+from moldau.client import wire_admin
+from moldau.client.model import Config, Partition, Topic
 from moldau.client.reassignments import Reassignment
-from moldau.client.wire_admin import Quorum, Replica
+from moldau.client.wire_admin import Nodes, Quorum, Replica
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.fake_cluster import FakeCluster
 
@@ -34,8 +33,8 @@ class Rig:
         monkeypatch.setattr(commands, "Cluster", self.cluster)
         monkeypatch.setattr(commands, "confined_topics", lambda *_: {})
         monkeypatch.setattr(commands, "reassign", self.reassign)
-        monkeypatch.setattr(cluster_nodes, "nodes", lambda _: KNOWN)
-        monkeypatch.setattr(cluster_nodes, "take_vote", lambda _, *who: self.asked.append(("take vote", *who)))
+        monkeypatch.setattr(wire_admin, "nodes", lambda _: KNOWN)
+        monkeypatch.setattr(wire_admin, "take_vote", lambda _, *who: self.asked.append(("take vote", *who)))
         monkeypatch.setattr(wire_admin, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
         monkeypatch.setattr(wire_admin, "quorum", lambda _: self.quorum())
 
@@ -131,7 +130,7 @@ def test_nothing_is_moved_from_a_controller_that_cannot_leave(
     rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rig.hold(2)
-    monkeypatch.setattr(cluster_nodes, "nodes", lambda _: replace(KNOWN, levels={}))
+    monkeypatch.setattr(wire_admin, "nodes", lambda _: replace(KNOWN, levels={}))
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "upgrade --feature kraft.version=1" in capsys.readouterr().err
     assert rig.asked == []

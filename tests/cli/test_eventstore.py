@@ -12,7 +12,7 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client.wire_admin import delete_records
+from moldau.client.offsets_by_time import delete_records
 from moldau.eventstore.native import TopicLog
 from tests.support.inprocess import InProcess
 from tests.support.stores import connection_to

@@ -11,7 +11,8 @@ from moldau.cli import groups
 from moldau.cli.errors import Exit
 from moldau.cli.groups import lag
 from moldau.cli.main import run
-from moldau.client import wire_admin
+from moldau.client import group_state
+from moldau.client.model import GroupState, Member
 from tests.support.fake_cluster import FakeCluster, a_topic
 from tests.support.saved_text import saved
 
@@ -24,7 +25,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
 
 
 def test_list(cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wire_admin, "group_states", lambda _connection: {"billing": "stable", "next": "reconciling"})
+    monkeypatch.setattr(group_state, "group_states", lambda _connection: {"billing": "stable", "next": "reconciling"})
     assert run(["group", "list"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1:] == [
         "billing  stable       classic",
@@ -49,9 +50,9 @@ def test_describe_shows_members_offsets_and_lag(cluster: FakeCluster, capsys: py
 def test_a_group_whose_members_wait_for_partitions(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    member = wire_admin.ConsumerMember(4, "consumer", ("a",), "", (("a", 1),))
-    group = wire_admin.ConsumerGroup("assigning", 6, 5, {"m-1": member})
-    monkeypatch.setattr(wire_admin, "consumer_group", lambda _connection, _name: group)
+    member = Member("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)), (("a", 1),), epoch=4, classic=False)
+    group = GroupState("next", "assigning", "consumer", 1, "uniform", (member,), epoch=6, assignment_epoch=5)
+    monkeypatch.setattr(group_state, "describe_group", lambda _connection, _name, _kind: group)
     assert run(["group", "describe", "next"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == (
@@ -80,7 +81,7 @@ def test_describe_as_json(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
 
 def test_what_is_not_there(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "describe", "nope"]) == Exit.NOT_FOUND
-    assert "group nope is not there" in capsys.readouterr().err
+    assert "group nope does not exist" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("committed", "end", "behind"), [(3, 10, 7), (10, 3, 0), (None, 3, None), (3, None, None)])
@@ -175,7 +176,7 @@ def test_delete_offsets(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[object] = []
-    monkeypatch.setattr(wire_admin, "delete_committed", lambda _, group, keys: asked.append((group, keys)))
+    monkeypatch.setattr(group_state, "delete_committed", lambda _, group, keys: asked.append((group, keys)))
     assert run(["group", "delete-offsets", "billing", "-t", "a", "--dry-run"]) == Exit.OK
     assert (asked, "would delete 1 offsets" in capsys.readouterr().err) == ([], True)
     assert run(["group", "delete-offsets", "billing", "-t", "a:0", "-t", "b:5", "--yes"]) == Exit.OK

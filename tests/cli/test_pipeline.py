@@ -15,8 +15,8 @@ from moldau.cli import acknowledgements, pipeline
 from moldau.cli.errors import CliError
 from moldau.cli.pipeline import STATE_NAME, Pipeline
 from moldau.client import diagnosis
-from moldau.client.admin import Key
 from moldau.client.errors import DiskTrouble
+from moldau.client.model import Key
 from moldau.connect.files.positions import HEADER, Chunk, position_header
 from tests.support.fake_client import FakeConnection, FakeTopic, fake_connection
 from tests.support.fake_cluster import FakeCluster

@@ -15,7 +15,7 @@ from moldau.cli import child, pipeline, quickstart
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client import config
-from moldau.client.admin import Key
+from moldau.client.model import Key
 from tests.support.fake_client import FakeTopic, fake_connection
 from tests.support.fake_cluster import FakeCluster
 

@@ -10,7 +10,7 @@ import pytest
 from moldau.cli import reassign as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client.admin import Partition, Topic
+from moldau.client.model import Partition, Topic
 from moldau.client.reassignments import Reassignment
 from tests.support.fake_cluster import FakeCluster
 

@@ -89,7 +89,7 @@ def test_delete_needs_a_yes(cluster: FakeCluster, capsys: pytest.CaptureFixture[
 @pytest.mark.parametrize("command", ["describe", "delete"])
 def test_what_is_not_there(command: str, cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["topic", command, "nope"]) == Exit.NOT_FOUND
-    assert capsys.readouterr().err.startswith("error: topic nope is not there\nhint: ")
+    assert capsys.readouterr().err.startswith("error: topic nope does not exist\nhint: ")
 
 
 def test_delete_if_exists(cluster: FakeCluster) -> None:

@@ -11,10 +11,12 @@ import pytest
 from confluent_kafka import ConsumerGroupState, ConsumerGroupType, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import ConfigSource
 
-from moldau.client import admin, diagnosis, trouble_watch
-from moldau.client.admin import Cluster, Config, GroupListing, Member, Partition
+from moldau.client import admin, diagnosis
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import AdvertisedUnreachable, DiskTrouble, NotFound
+from moldau.client.model import Config, GroupState, Member, Partition
+from moldau.core.base import errors
 
 
 def done(answer: Any) -> Future[Any]:
@@ -88,7 +90,7 @@ def test_no_topics_at_all(fake: FakeAdmin, cluster: Cluster) -> None:
 
 def test_a_missing_topic_is_not_found(fake: FakeAdmin, cluster: Cluster) -> None:
     fake.give("describe_topics", {"a": done(KafkaError.UNKNOWN_TOPIC_OR_PART)}, {"a": done(29)})
-    with pytest.raises(NotFound, match="topic a is not there"):
+    with pytest.raises(NotFound, match="topic a does not exist"):
         cluster.topics(["a"])
     with pytest.raises(KafkaException):
         cluster.topics(["a"])
@@ -173,8 +175,8 @@ def test_groups(fake: FakeAdmin, cluster: Cluster) -> None:
         done(SimpleNamespace(errors=[KafkaError(7)], valid=[])),
     )
     assert cluster.groups() == [
-        GroupListing("a", "preparing-rebalancing", "classic"),
-        GroupListing("b", "preparing-rebalancing", "classic"),
+        GroupState("a", "preparing-rebalancing", "classic"),
+        GroupState("b", "preparing-rebalancing", "classic"),
     ]
     with pytest.raises(KafkaException):
         cluster.groups()
@@ -204,7 +206,7 @@ def test_a_group_that_is_not_there(fake: FakeAdmin, cluster: Cluster) -> None:
     dead = {"g": done(group_answer(ConsumerGroupState.DEAD))}
     fake.give("describe_consumer_groups", dead, {"g": done(KafkaError.GROUP_ID_NOT_FOUND)}, {"g": done(30)})
     for _ in range(2):
-        with pytest.raises(NotFound, match="group g is not there"):
+        with pytest.raises(NotFound, match="group g does not exist"):
             cluster.group("g")
     with pytest.raises(KafkaException):
         cluster.group("g")
@@ -281,8 +283,23 @@ def test_waiting_ends_once_it_is_in_vain(monkeypatch: pytest.MonkeyPatch, fake: 
 def test_a_coordinator_that_cannot_come_is_not_waited_for(
     monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Cluster
 ) -> None:
-    monkeypatch.setattr(trouble_watch, "USUAL_WAIT_S", -1.0)
+    monkeypatch.setattr(diagnosis, "USUAL_WAIT_S", -1.0)
     monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: DiskTrouble("full"))
     fake.give("delete_consumer_groups", {"g": done(KafkaError.COORDINATOR_NOT_AVAILABLE)})
     with pytest.raises(DiskTrouble, match="full"):
         cluster.delete_group("g")
+
+
+def test_input_that_librdkafka_would_change_or_choke_on(shared_connection: Connection) -> None:
+    cluster = Cluster(shared_connection)
+    cluster.create_topic("kept", 1, 1, {})
+    for change in (
+        lambda: cluster.delete_topic("kept\0 and more"),
+        lambda: cluster.alter_topic("kept", {"retention.ms": "1\0 day"}, [], validate_only=False),
+        lambda: cluster.add_partitions("kept", 0, validate_only=False),
+        lambda: cluster.create_topic("wide", 1, 100_000, {}),
+    ):
+        with pytest.raises(errors.KafkaError) as rejected:
+            change()
+        assert rejected.value.code is errors.ErrorCode.INVALID_REQUEST
+    assert not any(config.own for config in cluster.topic_configs("kept"))

@@ -11,8 +11,7 @@ import pytest
 import uvloop
 
 from moldau.client.async_link import AsyncLink
-from moldau.client.errors import LoginFailed, Unreachable
-from moldau.client.link import NotSpoken
+from moldau.client.errors import LoginFailed, NotSpoken, Unreachable
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -64,7 +63,7 @@ def test_tls_and_sasl(tmp_path: Path) -> None:
         link.close()
         with pytest.raises(KafkaError):
             await AsyncLink.open(address, {**login, "sasl.password": "wrong"}, 30)
-        with pytest.raises(LoginFailed, match="not SCRAM-SHA-256"):
+        with pytest.raises(LoginFailed, match="SCRAM-SHA-256 is not enabled"):
             await AsyncLink.open(address, {**login, "sasl.mechanism": "SCRAM-SHA-256"}, 30)
         trusted.write_bytes(authority("somebody else").certificate)
         with pytest.raises(LoginFailed, match="TLS with"):
@@ -106,7 +105,7 @@ def test_ends_that_misbehave() -> None:
 
     async def lacks_an_api(port: int) -> None:
         link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
-        with pytest.raises(NotSpoken, match="does not serve ApiVersions"):
+        with pytest.raises(NotSpoken, match="does not support ApiVersions"):
             link.ask(ApiVersionsRequest(), ApiVersionsResponse)
         link.close()
 

@@ -44,7 +44,7 @@ def test_leaders_are_spread_without_copies() -> None:
 
 
 def test_what_cannot_be_placed() -> None:
-    with pytest.raises(CannotPlace, match="t-0 needs 3 brokers, and these can have it: 1, 2"):
+    with pytest.raises(CannotPlace, match="t-0 needs 3 brokers, but only these can host it: 1, 2"):
         plan({("t", 0): [1]}, {1: "", 2: ""}, factor=3)
 
 
@@ -53,7 +53,7 @@ def test_some_topics_stay_on_some_brokers() -> None:
     moves = plan(partitions, {1: "", 2: ""}, confined={"ours": [1]})
     assert {move.topic for move in moves} == {"any"}
     assert len(moves) == 4
-    with pytest.raises(CannotPlace, match="only these know its settings"):
+    with pytest.raises(CannotPlace, match="only these support its configs"):
         plan({("ours", 0): [1]}, {2: ""}, confined={"ours": [1]})
 
 

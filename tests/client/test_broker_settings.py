@@ -1,12 +1,21 @@
-"""Settings of brokers, read and changed while they run."""
+"""Configs of brokers and topics, read and changed at run time."""
 
 from __future__ import annotations
 
 import pytest
 
-from moldau.client.broker_settings import alter_broker_settings, broker_settings
+from moldau.client.admin import Cluster
+from moldau.client.broker_settings import (
+    TOPIC_RESOURCE,
+    alter_broker_settings,
+    alter_configs,
+    broker_settings,
+    topic_settings,
+)
+from moldau.client.config import Connection
+from moldau.client.model import Config
 from moldau.client.wire import Brokers
-from moldau.core.base.errors import KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError
 
 NAME = "log.retention.ms"
 
@@ -25,3 +34,19 @@ def test_a_setting_is_changed_and_taken_back(brokers: Brokers) -> None:
         assert found.is_default
     with pytest.raises(KafkaError):
         alter_broker_settings(brokers, node, {"log.dirs": "/elsewhere"})
+
+
+def test_topic_configs_and_their_defaults(brokers: Brokers, shared_connection: Connection) -> None:
+    Cluster(shared_connection).create_topic("configs", 1, 1, {"max.message.bytes": "1000"})
+
+    def largest() -> Config:
+        return next(each for each in topic_settings(brokers, "configs") if each.name == "max.message.bytes")
+
+    assert (largest().value, largest().own, largest().default) == ("1000", True, "1048588")
+    alter_configs(brokers.any, TOPIC_RESOURCE, "configs", {"max.message.bytes": "5"}, [], validate_only=True)
+    assert largest().value == "1000"
+    alter_configs(brokers.any, TOPIC_RESOURCE, "configs", {"cleanup.policy": "compact"}, ["max.message.bytes"])
+    assert (largest().value, largest().own) == ("1048588", False)
+    with pytest.raises(KafkaError) as rejected:
+        alter_configs(brokers.any, TOPIC_RESOURCE, "configs", {"max.message.bytes": "x"}, [])
+    assert rejected.value.code == ErrorCode.INVALID_CONFIG

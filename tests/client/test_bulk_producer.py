@@ -14,7 +14,8 @@ from moldau.client import bulk_producer
 from moldau.client.bulk_producer import RECORD_BYTES, BulkProducer, serves
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.fetching import LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import LATEST
 from moldau.client.same_key import MOST
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.partitioner import partition_of

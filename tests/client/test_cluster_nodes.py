@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.cluster_nodes import nodes, take_vote
 from moldau.client.config import Connection
-from moldau.client.wire_admin import quorum
+from moldau.client.wire_admin import nodes, quorum, take_vote
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.inprocess import InProcess
 

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
-from moldau.client.admin import Broker, Partition
-from moldau.client.cluster_state import NOT_TOLD, ClusterState, TopicState, cluster_state, may
+from dataclasses import replace
+
+import pytest
+
+from moldau.client.admin import Cluster
+from moldau.client.broker_settings import topic_settings
+from moldau.client.cluster_state import ClusterState, all_topics, cluster_operations, cluster_state, describe_topic
 from moldau.client.config import Connection
+from moldau.client.errors import NotFound
+from moldau.client.model import LATEST, NOT_TOLD, Broker, Partition, Topic, may, operation_names
+from moldau.client.offsets_by_time import topic_offsets
 from moldau.client.wire import Brokers
 from moldau.security.acl import Operation
 from tests.support.admin import make_topic
@@ -27,7 +35,7 @@ def test_brokers_topics_and_what_may_be_done(brokers: Brokers, shared_connection
 
 def test_brokers_that_are_away() -> None:
     parts = (Partition(0, 1, (1, 2), (1,)), Partition(1, -1, (3,), ()), Partition(2, 3, (3, 1), (3,)))
-    state = ClusterState("c", 1, (Broker(1, "a", 1, None),), (TopicState("t", "", False, parts),), frozenset({4}))
+    state = ClusterState("c", 1, (Broker(1, "a", 1, None),), (Topic("t", "", False, parts),), frozenset({4}))
     assert state.missing == {2, 3, 4}
     assert state.leaders == {("t", 0): 1}
 
@@ -36,3 +44,20 @@ def test_operations() -> None:
     assert may(1 << Operation.READ, Operation.READ)
     assert not may(1 << Operation.READ, Operation.WRITE)
     assert may(NOT_TOLD, Operation.WRITE)
+    assert operation_names(1 << Operation.READ | 1 << Operation.DESCRIBE) == {"READ", "DESCRIBE"}
+    assert "ALTER" in operation_names(NOT_TOLD)
+
+
+def test_a_topic_from_creation_to_deletion(brokers: Brokers, shared_connection: Connection) -> None:
+    admin = Cluster(shared_connection)
+    admin.create_topic("life", 3, -1, {})
+    topic = describe_topic(brokers, "life")
+    assert (len(topic.partitions), topic.replication_factor, "DELETE" in topic.may) == (3, 1, True)
+    assert all_topics(brokers)["life"] == topic
+    assert admin.topics(["life"]) == [replace(topic, operations=NOT_TOLD)]
+    assert topic_offsets(brokers, [topic], LATEST) == dict.fromkeys(topic.keys, 0)
+    assert "CREATE" in cluster_operations(brokers)
+    admin.delete_topic("life")
+    for call in (describe_topic, topic_settings):
+        with pytest.raises(NotFound):
+            call(brokers, "life")

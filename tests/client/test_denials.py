@@ -17,7 +17,7 @@ from tests.support.inprocess import InProcess
 def test_only_denials_of_that_resource_are_named() -> None:
     error = KafkaError(29, "Authorization failed.")
     with (
-        pytest.raises(KafkaException, match="Authorization failed: it takes read on topic t") as named,
+        pytest.raises(KafkaException, match="Authorization failed: requires read on topic t") as named,
         naming("read", TOPIC, "t"),
     ):
         raise KafkaException(error)
@@ -25,7 +25,7 @@ def test_only_denials_of_that_resource_are_named() -> None:
     assert denial(error, "read", GROUP, "g") is None
     fatal = denial(KafkaError(-150, "x: TRANSACTIONAL_ID_AUTHORIZATION_FAILED"), "write", TRANSACTIONAL_ID, "id")
     assert fatal is not None
-    assert str(fatal.args[0].str()).endswith("it takes write on transactional-id id")
+    assert str(fatal.args[0].str()).endswith("requires write on transactional-id id")
     assert denial(None, "read", GROUP, "g") is None
     for other in (KafkaException(error), KafkaException("a text")):
         with pytest.raises(KafkaException) as same, naming("read", GROUP, "g"):
@@ -37,9 +37,9 @@ def test_what_a_cluster_denies(tmp_path: Path) -> None:
     closed = {**SETTINGS, "allow.everyone.if.no.acl.found": "false"}
     with InProcess(tmp_path, closed) as broker:
         cluster = Cluster(Connection.build(f"127.0.0.1:{broker.port}", ""))
-        with pytest.raises(KafkaException, match="it takes create on topic t"):
+        with pytest.raises(KafkaException, match="requires create on topic t"):
             cluster.create_topic("t", 1, 1, {})
-        with pytest.raises(KafkaException, match="it takes describe on topic t"):
+        with pytest.raises(KafkaException, match="requires describe on topic t"):
             cluster.topics(["t"])
-        with pytest.raises(KafkaException, match="it takes describe on group g"):
+        with pytest.raises(KafkaException, match="requires describe on group g"):
             cluster.group("g")

@@ -20,7 +20,7 @@ from moldau.client.errors import (
     NotListening,
     NotServed,
 )
-from moldau.client.wire_admin import LogDirectory
+from moldau.client.log_dirs import LogDirectory
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.testing.full_disk import FullDisk
 from tests.support.certificates import Site
@@ -47,12 +47,12 @@ def test_nobody_listens() -> None:
 
 
 def test_something_that_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(Connection, "refusal")  # it would wait as long again, and hear nothing either
+    monkeypatch.setattr(Connection, "refusal", None)  # not to be called: it would only wait as long again
     with socket.create_server(("127.0.0.1", 0)) as silent:
         connection = Connection.build(f"127.0.0.1:{silent.getsockname()[1]}", "", timeout_s=0.2)
         found = find_cause(connection)
     assert isinstance(found, NotServed)
-    assert "takes connections, and answers no request" in str(found)
+    assert "accepts connections but does not respond to requests" in str(found)
 
 
 def test_a_wrong_password(tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ def misadvertised(tmp_path: Path) -> Iterator[Connection]:
 def test_an_advertised_address_that_cannot_be_reached(misadvertised: Connection) -> None:
     for found in (find_cause(misadvertised), find_lasting_cause(misadvertised)):
         assert isinstance(found, AdvertisedUnreachable)
-        assert re.search(r"sends its clients to 127.0.0.1:\d+ \(advertised.listeners\): connection refused", str(found))
+        assert re.search(r"advertises 127.0.0.1:\d+ \(advertised.listeners\): connection refused", str(found))
 
 
 def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
@@ -92,7 +92,7 @@ def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
         connection = Connection.build(f"localhost:{broker.port}", "", "", tls)
         for found in (find_cause(connection), find_lasting_cause(connection)):
             assert isinstance(found, AdvertisedUntrusted)
-            assert f"to 127.0.0.1:{broker.port} (advertised.listeners): TLS with" in str(found)
+            assert f"advertises 127.0.0.1:{broker.port} (advertised.listeners): TLS with" in str(found)
             assert "IP address mismatch" in str(found)
         unchecked = {**tls, "ssl.endpoint.identification.algorithm": "none"}
         assert find_lasting_cause(Connection.build(f"localhost:{broker.port}", "", "", unchecked)) is None
@@ -101,15 +101,15 @@ def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
 def test_the_first_broker_that_cannot_be_reached_is_named() -> None:
     nodes = {3: ("c", 3), 1: ("a", 1), 2: ("b", 2)}
     found = advertised_trouble(to(1), nodes, lambda host, _port, _timeout_s: "" if host == "a" else "no way")
-    assert "broker 2 sends its clients to b:2 (advertised.listeners): no way" in str(found)
+    assert "broker 2 advertises b:2 (advertised.listeners): no way" in str(found)
     assert advertised_trouble(to(1), nodes, lambda *_: "") is None
 
 
 def test_why_no_connection_opens() -> None:
-    assert connect("0.0.0.0", 1, 1.0) == "nobody can connect to a wildcard address"
+    assert connect("0.0.0.0", 1, 1.0) == "clients cannot connect to a wildcard address"
     with refusing_port() as port:
         assert connect("127.0.0.1", port, 1.0) == "connection refused"
-    assert connect("no-such-host.invalid", 1, 1.0) == "the name is not known here"
+    assert connect("no-such-host.invalid", 1, 1.0) == "the host name cannot be resolved"
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert connect("127.0.0.1", listener.getsockname()[1], 1.0) == ""
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from moldau.client.admin import Partition
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.elections import PARTITIONS_PER_REQUEST, elect_leaders, needs_election
+from moldau.client.model import Partition
 from moldau.client.wire import Brokers
-from moldau.client.wire_topics import create_topic
 from moldau.core.base.errors import ErrorCode
 from tests.support.inprocess import InProcess
 
@@ -22,7 +22,7 @@ def test_which_partitions_need_an_election() -> None:
 def test_every_partition_gets_its_result(tmp_path: Path) -> None:
     keys = [("t", index) for index in range(PARTITIONS_PER_REQUEST + 1)]
     with InProcess(tmp_path) as broker, Brokers(Connection.build(f"127.0.0.1:{broker.port}", "")) as brokers:
-        create_topic(brokers, "t", 1, 1, {})
+        Cluster(Connection.build(f"127.0.0.1:{broker.port}", "")).create_topic("t", 1, 1, {})
         errors = elect_leaders(brokers, keys, unclean=False, timeout_s=10)
     assert list(errors) == keys
     assert errors[keys[0]].code == ErrorCode.ELECTION_NOT_NEEDED

@@ -13,7 +13,8 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
 from moldau.client.config import Connection
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader, OffsetOutOfRange
+from moldau.client.fetching import BulkReader, OffsetOutOfRange
+from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.descriptors import allow_many_files
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.admin import make_topic

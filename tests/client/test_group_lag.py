@@ -9,9 +9,10 @@ from confluent_kafka import Producer
 from moldau.client.cluster_state import cluster_state
 from moldau.client.config import Connection
 from moldau.client.group_lag import GroupLag, LagReader, PartitionLag
-from moldau.client.group_state import GroupMember, GroupState, all_groups, commit
+from moldau.client.group_state import all_groups, commit
+from moldau.client.model import GroupState, Member
+from moldau.client.offsets_by_time import delete_records
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import delete_records
 from tests.support.admin import make_topic
 
 NOW_MS = int(time.time() * 1000)
@@ -55,7 +56,7 @@ def test_a_sink_without_commits_lags_from_the_oldest_record(brokers: Brokers, sh
         producer.produce("unread", b"x", partition=0, timestamp=NOW_MS - 1000 * AGE_S)
     producer.flush()
     delete_records(shared_connection, {("unread", 0): 2})
-    member = GroupMember("m", "c", "h", None, (("unread", 0), ("unread", 1)))
+    member = Member("m", "c", "h", None, (("unread", 0), ("unread", 1)))
     groups = {name: GroupState(name, "stable", "classic", 1, members=(member,)) for name in ("connect-s", "other")}
     found = LagReader().read(brokers, cluster_state(brokers).leaders, groups, NOW_MS)
     assert [(lag.records, lag.unknown) for lag in found.values()] == [(3, 0), (0, 2)]

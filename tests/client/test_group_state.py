@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.client.cluster_state import may
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.client.group_state import all_groups, commit, delete_group, one_group
+from moldau.client.group_state import all_groups, commit, coordinator_of, delete_group, one_group
+from moldau.client.model import may
 from moldau.client.wire import Brokers
-from moldau.client.wire_admin import coordinator_of
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.errors import LoginFailed, TlsFailed, Unreachable
-from moldau.client.link import BrokerLink, NotSpoken, checked, try_login
+from moldau.client.errors import LoginFailed, NotSpoken, TlsFailed, Unreachable, checked
+from moldau.client.link import BrokerLink, try_login
 from moldau.client.wire import Brokers
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -60,12 +60,12 @@ def test_getting_in_by_sasl(tmp_path: Path) -> None:
             with pytest.raises(KafkaError) as refused:
                 ask(mechanism, "wrong")
             assert refused.value.code is ErrorCode.SASL_AUTHENTICATION_FAILED
-        with pytest.raises(LoginFailed, match="accepts PLAIN, SCRAM-SHA-256 here, not SCRAM-SHA-512"):
+        with pytest.raises(LoginFailed, match=r"SCRAM-SHA-512 is not enabled .*enabled: PLAIN, SCRAM-SHA-256\)"):
             ask("SCRAM-SHA-512")
 
 
 def test_a_login_where_nobody_asks_for_one(address: tuple[str, int]) -> None:
-    with pytest.raises(LoginFailed, match="takes no SASL login here, not PLAIN"):
+    with pytest.raises(LoginFailed, match=r"PLAIN is not enabled on this listener \(enabled: none\)"):
         try_login(address, 30.0, login("PLAIN"))
 
 

@@ -1,4 +1,4 @@
-"""What a client says to be let in; against a broker: tests/client/test_wire.py."""
+"""What a client says to be let in; against a broker: tests/client/test_link.py."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_broker_that_talks_nonsense(told: bytes) -> None:
 
 @pytest.mark.parametrize(
     ("changed", "words"),
-    [({"sasl.mechanism": "GSSAPI"}, "cannot log in by GSSAPI"), ({"sasl.password": ""}, "needs sasl.username")],
+    [({"sasl.mechanism": "GSSAPI"}, "does not support GSSAPI"), ({"sasl.password": ""}, "needs sasl.username")],
 )
 def test_settings_that_do_not_do(changed: dict[str, str], words: str) -> None:
     with pytest.raises(LoginFailed, match=words):

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
-from moldau.client.offsets_by_time import EARLIEST, LATEST, Found, offsets_by_time
+from moldau.client.errors import Unreachable
+from moldau.client.model import EARLIEST, LATEST
+from moldau.client.offsets_by_time import Found, offsets_by_time
 from moldau.client.wire import Brokers
 from tests.support.admin import make_topic
 
@@ -24,3 +27,5 @@ def test_what_a_partition_has_at_a_time(brokers: Brokers, shared_connection: Con
     assert offsets_by_time(brokers, leaders, {("times", 1): EARLIEST})["times", 1].offset == 0
     assert offsets_by_time(brokers, leaders, {("times", 1): NOW_MS + 1}) == {("times", 1): Found(1, NOW_MS + 1000)}
     assert offsets_by_time(brokers, leaders, {("times", 1): NOW_MS + 9000}) == {("times", 1): Found(-1, -1)}
+    with pytest.raises(Unreachable, match="broker 9"):
+        offsets_by_time(brokers, leaders, asked, strict=True)

@@ -71,7 +71,7 @@ def test_a_plan_is_a_file_of_apache_kafkas_tool() -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("{", "no JSON"),
+        ("{", "not valid JSON"),
         ("[]", "names no partitions"),
         ('{"partitions": null}', "names no partitions"),
         ('{"partitions": [{"topic": "t", "partition": 2147483648, "replicas": [1]}]}', "needs topic"),

@@ -69,7 +69,7 @@ def test_what_hangs_is_found_and_ended(wire: Wire, connection: Connection) -> No
     assert transactions.hanging(connection, 3_600_000) == []
     with pytest.raises(NotFound):
         transactions.end_hanging(connection, (topic.name, 0), 7)
-    with pytest.raises(KafkaError, match="it does not hang"):
+    with pytest.raises(KafkaError, match="is not hanging"):
         transactions.end_hanging(connection, (topic.name, 1), 0)
     assert transactions.end_hanging(connection, (topic.name, 0), 0) == found
     assert fetch_one(wire, topic).last_stable_offset == 2

@@ -6,8 +6,8 @@ import pytest
 
 from moldau.client import diagnosis
 from moldau.client.config import Connection
+from moldau.client.diagnosis import TroubleWatch
 from moldau.client.errors import DiskTrouble
-from moldau.client.trouble_watch import TroubleWatch
 
 
 def test_the_cluster_is_asked_only_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

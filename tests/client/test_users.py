@@ -37,7 +37,7 @@ def test_a_user_from_the_first_password_to_the_last(broker: InProcess) -> None:
     assert users.users(connection(broker, "carol", "pencil", "SCRAM-SHA-512")) == [carol]
     users.delete_user(admin, "carol", list(Mechanism))
     assert users.users(admin) == []
-    with pytest.raises(NotFound, match="no user carol"):
+    with pytest.raises(NotFound, match="user carol has no SCRAM credentials"):
         users.users(admin, ["carol"])
 
 
@@ -54,7 +54,7 @@ def test_tokens(broker: InProcess) -> None:
         users.renew_token(admin, made.id)
 
 
-def test_tokens_are_for_who_logged_in(broker: InProcess) -> None:
+def test_tokens_need_a_login(broker: InProcess) -> None:
     open_port = broker.broker.endpoints[1].port
-    with pytest.raises(KafkaError, match="for who logged in"):
+    with pytest.raises(KafkaError, match="need a login"):
         users.tokens(Connection(f"127.0.0.1:{open_port}", {}))

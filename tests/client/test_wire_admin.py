@@ -1,4 +1,4 @@
-"""What is made of the answers of our own requests. That brokers answer so is shown in tests/interop/test_cli.py."""
+"""How the responses to our own admin requests are decoded. tests/interop/test_cli.py runs them against brokers."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from typing import Any, Self
 
 import pytest
 
-from moldau.client import wire_admin
-from moldau.client.admin import Member as GroupMember
+from moldau.client import features, group_state, log_dirs, model, wire_admin
 from moldau.client.config import Connection
-from moldau.client.wire_admin import ConsumerGroup, ConsumerMember, LogDirectory, Replica, ServedApi
+from moldau.client.features import ServedApi
+from moldau.client.log_dirs import LogDirectory
+from moldau.client.wire_admin import Replica
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.codec import encoder
@@ -84,7 +85,8 @@ class FakeBrokers:
 
 def answering(monkeypatch: pytest.MonkeyPatch, answers: dict[type[Any], Any]) -> FakeBrokers:
     made = FakeBrokers(answers)
-    monkeypatch.setattr(wire_admin, "Brokers", lambda _connection: made)
+    for module in (features, group_state, log_dirs, wire_admin):
+        monkeypatch.setattr(module, "Brokers", lambda _connection: made)
     return made
 
 
@@ -92,12 +94,12 @@ def test_log_directories(monkeypatch: pytest.MonkeyPatch) -> None:
     topic = DescribeLogDirsTopic("t", [DescribeLogDirsPartition(0, 100), DescribeLogDirsPartition(1, 50)])
     result = DescribeLogDirsResult(0, "/d", [topic], total_bytes=1000, usable_bytes=700)
     fake = answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(results=[result])})
-    found = wire_admin.log_directories(CONNECTION)
+    found = log_dirs.log_directories(CONNECTION)
     assert found == [LogDirectory(node, "/d", 0, 2, 150, 1000, 700) for node in (1, 2)]
     assert [each for each in fake.asked if isinstance(each, int)] == [1, 2]
     answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(error_code=31)})
     with pytest.raises(KafkaError):
-        wire_admin.log_directories(CONNECTION)
+        log_dirs.log_directories(CONNECTION)
 
 
 def test_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,15 +124,15 @@ def test_committed_offsets_are_deleted_at_the_coordinator(monkeypatch: pytest.Mo
     parts = [OffsetDeleteResponsePartition(0), OffsetDeleteResponsePartition(1)]
     deleted = OffsetDeleteResponse(topics=[OffsetDeleteResponseTopic("t", parts)])
     fake = answering(monkeypatch, {FindCoordinatorRequest: found, OffsetDeleteRequest: deleted})
-    wire_admin.delete_committed(CONNECTION, "g", [("t", 0), ("t", 1)])
+    group_state.delete_committed(CONNECTION, "g", [("t", 0), ("t", 1)])
     assert fake.asked[1] == 2
     request = fake.asked[2]
     assert [(topic.name, [part.partition_index for part in topic.partitions]) for topic in request.topics] == [
         ("t", [0, 1])
     ]
     parts[1].error_code = 86
-    with pytest.raises(KafkaError, match="t-1 is not to be deleted"):
-        wire_admin.delete_committed(CONNECTION, "g", [("t", 0)])
+    with pytest.raises(KafkaError, match="t-1 cannot be deleted"):
+        group_state.delete_committed(CONNECTION, "g", [("t", 0)])
 
 
 def test_members_of_a_classic_group(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -143,15 +145,15 @@ def test_members_of_a_classic_group(monkeypatch: pytest.MonkeyPatch) -> None:
     described = DescribeGroupsResponse(0, [DescribedClassicGroup(0, None, "g", "Stable", "consumer", "range", members)])
     found = FindCoordinatorResponse(coordinators=[Coordinator("g", 2)])
     answering(monkeypatch, {FindCoordinatorRequest: found, DescribeGroupsRequest: described})
-    assert wire_admin.classic_members(CONNECTION, "g") == [
-        GroupMember("m-1", "me", "/10.0.0.1", None, (("a", 2), ("b", 0), ("b", 1))),
-        GroupMember("m-2", "you", "/10.0.0.2", "two", ()),
+    assert list(group_state.describe_group(CONNECTION, "g", "classic").members) == [
+        model.Member("m-1", "me", "/10.0.0.1", None, (("a", 2), ("b", 0), ("b", 1))),
+        model.Member("m-2", "you", "/10.0.0.2", "two", ()),
     ]
 
 
 def test_served_apis(monkeypatch: pytest.MonkeyPatch) -> None:
     answering(monkeypatch, {})
-    assert wire_admin.served_apis(CONNECTION) == [ServedApi(0, "Produce", 3, 13), ServedApi(9999, "", 0, 0)]
+    assert features.served_apis(CONNECTION) == [ServedApi(0, "Produce", 3, 13), ServedApi(9999, "", 0, 0)]
 
 
 def test_a_consumer_group(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -164,17 +166,19 @@ def test_a_consumer_group(monkeypatch: pytest.MonkeyPatch) -> None:
     found = FindCoordinatorResponse(coordinators=[Coordinator("g", 2, "b", 1)])
     answers = {FindCoordinatorRequest: found, ConsumerGroupDescribeRequest: ConsumerGroupDescribeResponse(0, [group])}
     fake = answering(monkeypatch, answers)
-    first = ConsumerMember(3, "consumer", ("a", "b"), "", (("a", 2), ("b", 0), ("b", 1)))
-    second = ConsumerMember(2, "classic", (), "a.*", ())
-    expected = ConsumerGroup("reconciling", 3, 3, {"m-1": first, "m-2": second})
-    assert wire_admin.consumer_group(CONNECTION, "g") == expected
+    first = model.Member("m-1", "", "", None, (), (("a", 2), ("b", 0), ("b", 1)), epoch=3, classic=False)
+    second = model.Member("m-2", "", "", None, (), (), epoch=2, classic=True, pattern="a.*")
+    expected = model.GroupState(
+        "g", "reconciling", "consumer", 2, "uniform", (first, second), epoch=3, assignment_epoch=3
+    )
+    assert group_state.describe_group(CONNECTION, "g", "consumer") == expected
     assert 2 in fake.asked
     group.error_code, group.error_message = 69, "Group g not found."
     with pytest.raises(KafkaError, match="not found"):
-        wire_admin.consumer_group(CONNECTION, "g")
+        group_state.describe_group(CONNECTION, "g", "consumer")
 
 
 def test_states_of_groups(monkeypatch: pytest.MonkeyPatch) -> None:
     listed = ListGroupsResponse(0, 0, [ListedGroup("g", "consumer", "Assigning", "consumer")])
     answering(monkeypatch, {ListGroupsRequest: listed})
-    assert wire_admin.group_states(CONNECTION) == {"g": "assigning"}
+    assert group_state.group_states(CONNECTION) == {"g": "assigning"}

@@ -60,7 +60,7 @@ def test_a_denied_dead_letter_topic_is_named(tmp_path: Path, caplog: pytest.LogC
         rig = Rig(tmp_path, team.bob)
         with rig.worker() as worker:
             worker.create(rig.sink(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "bad"}))
-            until(lambda: "Authorization failed: it takes write on topic bad" in caplog.text)
+            until(lambda: "Authorization failed: requires write on topic bad" in caplog.text)
         assert "Starting without write on topic bad" in caplog.text
         assert advised(caplog.text) == ["write on topic bad"]
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.client.admin import Broker, Partition
-from moldau.client.cluster_state import ClusterState, TopicState
+from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, TaskStatus
 from moldau.client.group_lag import GroupLag, PartitionLag
-from moldau.client.group_state import GroupMember, GroupState
-from moldau.client.wire_admin import LogDirectory, Quorum, Replica
+from moldau.client.log_dirs import LogDirectory
+from moldau.client.model import Broker, GroupState, Member, Partition, Topic
+from moldau.client.wire_admin import Quorum, Replica
 from moldau.console.findings import Severity, connector_findings, findings
 from moldau.console.trends import Trends
 from moldau.console.watching import Seen
@@ -20,7 +20,7 @@ GIB = 1 << 30
 
 def state(*partitions: Partition, controller: int = 1) -> ClusterState:
     brokers = tuple(Broker(node, "host", 9092, None) for node in (1, 2))
-    return ClusterState("c", controller, brokers, (TopicState("orders", "", False, partitions),))
+    return ClusterState("c", controller, brokers, (Topic("orders", "", False, partitions),))
 
 
 def found(
@@ -84,7 +84,7 @@ def test_disks() -> None:
 
 
 def group(members: int = 1, age_s: float = 600, **more: Any) -> GroupLag:
-    of = GroupState("g", "stable", "classic", 1, members=(GroupMember("m", "c", "h", None, ()),) * members)
+    of = GroupState("g", "stable", "classic", 1, members=(Member("m", "c", "h", None, ()),) * members)
     return GroupLag(of, (PartitionLag("orders", 0, 100, 1100, int((NOW_S - age_s) * 1000), **more),))
 
 

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from moldau.client.fetching import EARLIEST, LATEST, Part
+from moldau.client.fetching import Part
+from moldau.client.model import EARLIEST, LATEST
 from moldau.console.expressions import compile_expression
 from moldau.console.masking import Mask
 from moldau.console.records import Reader

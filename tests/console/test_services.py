@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from moldau.client.cluster_state import ClusterState, TopicState
+from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectorStatus
+from moldau.client.model import Topic
 from moldau.console.failures import PageError
 from moldau.console.services import credentials, registry, registry_client, visible_connectors
 from moldau.registry.client import RegistryRefused, RegistryUnreachable
@@ -84,7 +85,7 @@ def test_a_team_sees_only_the_connectors_of_its_topics() -> None:
         "any": {"topics.regex": "."},
     }
     every = [ConnectorStatus(name, "sink", "RUNNING", "", (), config) for name, config in configs.items()]
-    topics = (TopicState("a", "", False, ()),)
+    topics = (Topic("a", "", False, ()),)
     team, admin = (ClusterState("", 0, (), topics, operations=bits) for bits in (0, 1 << Operation.DESCRIBE))
     assert [each.name for each in visible_connectors(every, team)] == ["own"]
     assert visible_connectors(every, admin) == every
@@ -95,5 +96,5 @@ def test_reading_a_topic_does_not_show_the_connectors_of_other_teams() -> None:
         ConnectorStatus("blue.source", "source", "RUNNING", "", (), {"topic": "public"}),
         *(ConnectorStatus(name, "sink", "RUNNING", "", (), {"topics": "public"}) for name in ("blue.sink", "red.sink")),
     ]
-    red = ClusterState("", 0, (), (TopicState("public", "", False, (), 1 << Operation.READ),), operations=0)
+    red = ClusterState("", 0, (), (Topic("public", "", False, (), 1 << Operation.READ),), operations=0)
     assert [each.name for each in visible_connectors(every, red, {"connect-red.sink"})] == ["red.sink"]

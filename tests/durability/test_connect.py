@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import EARLIEST, LATEST
 from tests.conftest import Result
 from tests.support.admin import make_topic
 from tests.support.brokers import chosen

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.client.errors import Unreachable
-from moldau.client.wire_admin import delete_records
+from moldau.client.offsets_by_time import delete_records
 from moldau.eventstore import Conflict, Store, StoreError, following
 from moldau.eventstore.log import Payload
 from moldau.eventstore.native import TopicLog

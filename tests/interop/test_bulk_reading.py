@@ -6,7 +6,8 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
-from moldau.client.fetching import LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import LATEST
 from tests.interop.conftest import NewTopic
 from tests.support.process import BrokerProcess
 

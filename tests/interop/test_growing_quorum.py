@@ -12,10 +12,9 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client.cluster_nodes import Nodes
-from moldau.client.cluster_nodes import nodes as nodes_of
 from moldau.client.config import Connection
-from moldau.client.wire_admin import quorum
+from moldau.client.wire_admin import Nodes, quorum
+from moldau.client.wire_admin import nodes as nodes_of
 from moldau.core.base.properties import parse_properties
 from tests.support import history, payments
 from tests.support.admin import admin_client, make_topic

@@ -99,7 +99,7 @@ def test_a_source_whose_transactional_id_is_denied(tenant: Callable[..., Connect
     with rig.worker() as worker:
         (task,) = worker.create(rig.source()).tasks
         until(lambda: task.failure is not None)
-        assert "it takes write on transactional-id connect-lines-0" in str(task.failure)
+        assert "requires write on transactional-id connect-lines-0" in str(task.failure)
 
 
 def test_a_stream_program(tenant: Callable[..., Connection], admin: Connection) -> None:
@@ -126,7 +126,7 @@ def test_a_stream_program_whose_group_is_denied(tenant: Callable[..., Connection
     create_acls(admin, acl_text.entries(["deny", "User:groupless", "all", "on", "group", "other"]))
     app = App("other")
     app.stream("in", value=str).to("in")
-    with pytest.raises(KafkaException, match="it takes read on group other"):
+    with pytest.raises(KafkaException, match="requires read on group other"):
         streams.Worker(app.plan(), connection, Stopping(), once=True).run()
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire_admin import classic_members
+from moldau.client.group_state import CLASSIC, describe_group
 from moldau.streams.identity import Identity
 from tests.support.admin import make_topic
 from tests.support.inprocess import InProcess
@@ -49,6 +49,6 @@ def test_a_killed_process_is_fenced_and_removed_from_its_group(tmp_path: Path) -
             os.close(killed._handle)  # as the kernel does
             with closing(Identity("app", str(tmp_path))) as restarted:
                 assert restarted.transactional_id == killed.transactional_id
-                assert member in [each.id for each in classic_members(connection, "app")]
+                assert member in [each.id for each in describe_group(connection, "app", CLASSIC).members]
                 restarted.remove_predecessor(connection)
-            assert member not in [each.id for each in classic_members(connection, "app")]
+            assert member not in [each.id for each in describe_group(connection, "app", CLASSIC).members]

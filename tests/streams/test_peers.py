@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from moldau.client.admin import Member
 from moldau.client.errors import Unreachable
+from moldau.client.model import Member
 from moldau.streams.peers import Peers, Share, announced, reachable, share_path
 from moldau.worker.http import Refused, Request, route
 from moldau.worker.http_server import HttpListener

@@ -8,7 +8,8 @@ from pathlib import Path
 import msgspec
 
 from moldau.client.config import Connection
-from moldau.client.fetching import LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
 from moldau.streams import App
 from moldau.streams.worker import Worker

@@ -7,8 +7,9 @@ from dataclasses import dataclass, field
 
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.client.admin import Broker, ClusterDescription, Config, Group, GroupListing, Key, Member, Partition, Topic
+from moldau.client.admin import ClusterDescription
 from moldau.client.errors import NotFound
+from moldau.client.model import Broker, Config, GroupState, Key, Member, Partition, Topic
 
 
 def a_topic(name: str, partitions: int = 2, *, internal: bool = False) -> Topic:
@@ -38,7 +39,7 @@ class FakeCluster:
         wanted = sorted(self.held) if names is None else names
         for name in wanted:
             if name not in self.held:
-                raise NotFound(f"topic {name} is not there")
+                raise NotFound(f"topic {name} does not exist")
         return [self.held[name] for name in wanted]
 
     def create_topic(
@@ -66,20 +67,20 @@ class FakeCluster:
     def offsets(self, partitions: Iterable[Key], *, latest: bool) -> dict[Key, int]:
         return {key: self.ends.get(key, 0) if latest else 0 for key in partitions if key not in self.leaderless}
 
-    def groups(self) -> list[GroupListing]:
+    def groups(self) -> list[GroupState]:
         return [
-            GroupListing("billing", "stable", "classic"),
-            GroupListing("next", "unknown", "consumer"),
-            GroupListing("old", "empty", "classic"),
+            GroupState("billing", "stable", "classic"),
+            GroupState("next", "unknown", "consumer"),
+            GroupState("old", "empty", "classic"),
         ]
 
-    def group(self, name: str) -> Group:
+    def group(self, name: str) -> GroupState:
         member = Member("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)))
         if name == "next":
-            return Group("next", "unknown", "consumer", "uniform", 1, (member,))
+            return GroupState("next", "unknown", "consumer", 1, "uniform", (member,))
         if name != "billing":
-            raise NotFound(f"group {name} is not there")
-        return Group("billing", "stable", "classic", "range", 1, (member,))
+            raise NotFound(f"group {name} does not exist")
+        return GroupState("billing", "stable", "classic", 1, "range", (member,))
 
     def committed(self, group: str) -> dict[Key, int]:
         return {("a", 0): 7, ("b", 0): 3}

@@ -1,1 +1,1 @@
-"""A cluster as files describe it: topics, users, access control entries, quotas, connectors. And how it differs."""
+"""Declarative cluster state for `moldau apply`: topics, users, ACLs, quotas and connectors described in files."""

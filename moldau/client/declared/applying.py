@@ -1,4 +1,4 @@
-"""Changes carried out, in the order in which one needs another; and passwords, which nobody gets to see."""
+"""Applies a plan's changes in dependency order, and reads or generates passwords without showing them."""
 
 from __future__ import annotations
 
@@ -39,14 +39,12 @@ from moldau.security.acl import AclBinding, AclFilter
 PASSWORD_BYTES = 24
 
 _INVALID_REPLICATION_FACTOR = 38
-# What a broker says of one topic: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_PARTITIONS,
+# Errors that concern one topic: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_PARTITIONS,
 # INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, INVALID_REQUEST, POLICY_VIOLATION.
 _REFUSALS = frozenset({17, 36, 37, _INVALID_REPLICATION_FACTOR, 39, 40, 42, 44})
 
 
 class Applier:
-    """Changes one cluster. `done` hears of each change that is made."""
-
     def __init__(self, connection: Connection, cluster: Cluster, ledger: Ledger, connect: ConnectClient | None) -> None:
         self._connection = connection
         self._cluster = cluster
@@ -54,9 +52,9 @@ class Applier:
         self._connect = connect
 
     def check(self, changes: Sequence[Change]) -> None:
-        """Have the broker look at every topic's change, look for an authorizer and the passwords; nothing is changed.
+        """Validate the topic changes on the broker, and check the authorizer and the passwords. Changes nothing.
 
-        Raises Differs with all that the broker refuses, and what else goes wrong.
+        Raises PlanRejected with all problems that were found.
         """
         problems: list[str] = []
         for part in _together([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
@@ -80,9 +78,9 @@ class Applier:
                 password(change.value, dry=True)
 
     def apply(self, changes: Sequence[Change], done: Callable[[Change], None]) -> None:
-        """Make the changes; each is written down before the next one begins. Raises the first refusal."""
+        """Make the changes, record each in the ledger before the next, and call `done`. Raises the first rejection."""
         if any(change.sign == CREATE for change in changes):
-            self._ledger.prepare()  # who may not write it down must not begin
+            self._ledger.prepare()  # fail first if the changes could not be recorded
         steps: list[tuple[Sequence[Change], Callable[[Sequence[Change]], None]]] = [
             ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
             ([each for each in changes if each.key.kind == USER], self._users),
@@ -115,14 +113,14 @@ class Applier:
                 noted[change.key] = ids[change.key.name] if change.key.kind in (TOPIC, SETTING) else ""
             elif change.sign == DELETE:
                 noted[change.key] = None
-                if change.key.kind == TOPIC:  # its settings went with it
+                if change.key.kind == TOPIC:  # its configs are deleted with it
                     noted |= dict.fromkeys(
                         key for key in self._ledger.made if key.kind == SETTING and key.name == change.key.name
                     )
         self._ledger.note(noted)
 
     def _topics(self, changes: Sequence[Change], *, validate_only: bool = False) -> None:
-        """A new topic is made with its settings."""
+        """A new topic is created together with its configs."""
         made: dict[str, TopicSize] = {}
         setting: defaultdict[str, dict[str, str]] = defaultdict(dict)
         removing: defaultdict[str, list[str]] = defaultdict(list)
@@ -183,7 +181,7 @@ def _bindings(key: Key) -> list[AclBinding]:
 
 
 def _together(changes: Sequence[Change]) -> list[list[Change]]:
-    """What is made by one request, or soon after: a topic with its settings, up to a hundred of the others."""
+    """Group the changes into steps: a topic with its configs, or up to a hundred other items."""
     if changes and changes[0].key.kind not in (TOPIC, SETTING):
         return [list(changes[at : at + 100]) for at in range(0, len(changes), 100)]
     by_topic: defaultdict[str, list[Change]] = defaultdict(list)
@@ -193,16 +191,16 @@ def _together(changes: Sequence[Change]) -> list[list[Change]]:
 
 
 def password(source: PasswordSource, *, dry: bool = False) -> str:
-    """The password. A file that is to hold a new one is made, for its owner only. Raises BadDeclaration.
+    """Read the password, or generate it into a file that only its owner can read. Raises InvalidDeclaration.
 
-    `dry`: only see that it could be taken.
+    `dry`: only check that it is available.
     """
     if source.text:
         return source.text
     if source.variable:
         found = os.environ.get(source.variable, "")
         if not found:
-            raise BadDeclaration(f"the variable {source.variable} is to hold a password, and is not set")
+            raise BadDeclaration(f"the password variable {source.variable} is not set")
         return found
     path = source.file or source.made
     if source.made and not os.path.exists(path):
@@ -213,9 +211,9 @@ def password(source: PasswordSource, *, dry: bool = False) -> str:
         with open(path, "rb") as file:
             found = decode_text(file.read(), path).partition("\n")[0]
     except OSError as error:
-        raise BadDeclaration(f"{path} is to hold a password: {error.strerror}") from None
+        raise BadDeclaration(f"cannot read the password file {path}: {error.strerror}") from None
     if not found:
-        raise BadDeclaration(f"the first line of {path} is empty, and no password")
+        raise BadDeclaration(f"the first line of the password file {path} is empty")
     return found
 
 

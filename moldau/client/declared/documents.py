@@ -1,7 +1,6 @@
-"""Files as people have them, as plain values: YAML (several documents in one), JSON, TOML.
+"""Parses YAML (with several documents), JSON and TOML into plain values. Opens no files.
 
-Scalars of YAML stay the texts that stand there: `012`, `1_000`, `yes` and `12:30` mean what was written, not what
-YAML 1.1 makes of them. YAML needs PyYAML. Nothing is opened here.
+YAML scalars stay strings: `012`, `1_000`, `yes` and `12:30` are not converted as YAML 1.1 would. YAML needs PyYAML.
 """
 
 from __future__ import annotations
@@ -12,17 +11,18 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from moldau.client.declared.items import BadDeclaration
+from moldau.core.base.extras import install_command
 from moldau.core.base.text import decode_text
 
-STREAM = "-"  # the name of standard input, which has no ending
+STREAM = "-"  # the name of standard input, which has no file extension
 ENDINGS = ("yaml", "yml", "json", "toml")
 SIZE_MAX = 16 << 20
-VALUES_MAX = 1_000_000  # aliases of YAML may name the same values again and again
+VALUES_MAX = 1_000_000  # YAML aliases can multiply the values
 DEPTH_MAX = 50
 
 
 def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
-    """The documents of a file. Raises BadDeclaration, which names it."""
+    """The documents of a file. Raises InvalidDeclaration."""
     if len(content) > SIZE_MAX:
         raise BadDeclaration(f"{name} has {len(content)} bytes, more than {SIZE_MAX}: split it")
     text = decode_text(content, name)
@@ -32,13 +32,13 @@ def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
         if document in (None, "", {}):
             continue
         if not isinstance(document, dict):
-            raise BadDeclaration(f"{name}: a document is a table of names and values, not {type(document).__name__}")
+            raise BadDeclaration(f"{name}: a document must be a mapping, not {type(document).__name__}")
         _bounded(name, document)
         yield document
 
 
 def _form_of(text: str) -> str:
-    """The format that a text is in."""
+    """Detect the format of a text."""
     for ending, loads in (("json", json.loads), ("toml", tomllib.loads)):
         try:
             loads(text)
@@ -61,7 +61,7 @@ def _json(name: str, text: str) -> list[Any]:
     try:
         found = json.loads(text, object_pairs_hook=_once)
     except (ValueError, RecursionError) as error:
-        raise BadDeclaration(f"{name} is no JSON: {error}") from None
+        raise BadDeclaration(f"{name} is not valid JSON: {error}") from None
     return found if isinstance(found, list) else [found]
 
 
@@ -69,7 +69,7 @@ def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
         names = [name for name, _ in pairs]
-        raise ValueError(f"{next(name for name in names if names.count(name) > 1)} is there twice")
+        raise ValueError(f"{next(name for name in names if names.count(name) > 1)} is defined twice")
     return found
 
 
@@ -78,11 +78,11 @@ def _yaml(name: str, text: str) -> list[Any]:
         import yaml
     except ImportError:
         raise BadDeclaration(
-            f"{name} is YAML, for which PyYAML is needed: pip install 'moldau[apply]'. JSON and TOML need nothing"
+            f"{name} is YAML, which needs PyYAML: use JSON or TOML, or run {install_command('apply')}"
         ) from None
 
     class Loader(yaml.SafeLoader):  # type: ignore[misc]
-        """Texts, and nothing that is not there."""
+        """Keeps scalars as strings, and rejects duplicate keys."""
 
         yaml_implicit_resolvers = {
             first: [(tag, pattern) for tag, pattern in resolvers if tag.endswith((":null", ":merge"))]
@@ -93,7 +93,7 @@ def _yaml(name: str, text: str) -> list[Any]:
             names = [key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode) and key.value != "<<"]
             for number, each in enumerate(names):
                 if each in names[:number]:
-                    raise yaml.constructor.ConstructorError(None, None, f"{each} is there twice", node.start_mark)
+                    raise yaml.constructor.ConstructorError(None, None, f"{each} is defined twice", node.start_mark)
             return super().construct_mapping(node, deep)
 
     try:
@@ -101,14 +101,14 @@ def _yaml(name: str, text: str) -> list[Any]:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         place = f"{name}, line {mark.line + 1}, column {mark.column + 1}" if mark else name
-        hint = " ({{ ... }} stands in templates: render them first, with `helm template`)" if "{{" in text else ""
+        hint = " ({{ ... }} is template syntax: render the file first with `helm template`)" if "{{" in text else ""
         raise BadDeclaration(f"{place}: {error.problem}{hint}") from None
     except (yaml.YAMLError, ValueError, RecursionError, TypeError) as error:
-        raise BadDeclaration(f"{name} is no YAML: {error}") from None
+        raise BadDeclaration(f"{name} is not valid YAML: {error}") from None
 
 
 def _bounded(name: str, document: Any) -> None:
-    """Raises BadDeclaration for what is nested too deep, or grows by aliases."""
+    """Raises InvalidDeclaration if a document is nested too deeply or expands too far through aliases."""
     left, level = VALUES_MAX, [document]
     for _ in range(DEPTH_MAX):
         following: list[Any] = []
@@ -128,13 +128,13 @@ def _bounded(name: str, document: Any) -> None:
 
 
 class Table:
-    """One table of a document: what is taken is known, `end` refuses the rest."""
+    """One table of a document. Reading a key consumes it, and `end` rejects the keys that are left."""
 
     def __init__(self, content: Any, where: str) -> None:
         if content is None:
             content = {}
         if not isinstance(content, dict):
-            raise BadDeclaration(f"{where}: a table of names and values is expected, not {json.dumps(content)}")
+            raise BadDeclaration(f"{where}: a mapping is expected, not {json.dumps(content)}")
         self.where = where
         self.left: dict[str, Any] = {str(name): value for name, value in content.items()}
 
@@ -145,7 +145,7 @@ class Table:
         return Table(self.take(name), f"{self.where}: {name}")
 
     def tables(self, name: str) -> Iterator[tuple[str, Table]]:
-        """Tables by name in the table `name`."""
+        """The named subtables of the table `name`."""
         for each, content in self.table(name).left.items():
             yield each, Table(content, f"{self.where}: {name}: {each}")
 
@@ -154,7 +154,7 @@ class Table:
         if found is None:
             return []
         if not isinstance(found, list):
-            raise BadDeclaration(f"{self.where}: {name} is a list")
+            raise BadDeclaration(f"{self.where}: {name} must be a list")
         return found
 
     def text(self, name: str, default: str = "") -> str:
@@ -162,33 +162,33 @@ class Table:
         return default if found is None else text_of(found, f"{self.where}: {name}")
 
     def whole(self, name: str) -> int | None:
-        """A whole number from 1 on, or None where nothing is said."""
+        """A positive integer, or None if the key is missing."""
         text = self.text(name)
         if not text:
             return None
         if not text.isascii() or not text.isdecimal() or not 0 < int(text) < 1 << 31:
-            raise BadDeclaration(f"{self.where}: {name}: {text} is no whole number from 1 on")
+            raise BadDeclaration(f"{self.where}: {name}: {text} is not a positive integer")
         return int(text)
 
     def end(self, known: str) -> None:
-        """Raises BadDeclaration for names that nobody has taken."""
+        """Raises InvalidDeclaration for keys that were not read."""
         if self.left:
-            raise BadDeclaration(f"{self.where}: {next(iter(self.left))} is not known; there are {known}")
+            raise BadDeclaration(f"{self.where}: {next(iter(self.left))} is unknown; valid keys are {known}")
 
 
 def text_of(value: Any, where: str) -> str:
-    """A scalar, as a setting has it."""
+    """A scalar or list as a config value."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str | int | float):
         return str(value)
     if isinstance(value, list) and all(isinstance(each, str | int | float) for each in value):
         return ",".join(text_of(each, where) for each in value)
-    raise BadDeclaration(f"{where}: a text or a number is expected, not {json.dumps(value, default=str)}")
+    raise BadDeclaration(f"{where}: a string or a number is expected, not {json.dumps(value, default=str)}")
 
 
 def texts(table: Mapping[str, Any], where: str, start: str = "") -> dict[str, str]:
-    """Settings; a table in a table is a name with dots, as TOML has it without quotes."""
+    """Flatten configs: nested tables become dotted names, which is how TOML parses unquoted keys."""
     found: dict[str, str] = {}
     for name, value in table.items():
         if isinstance(value, dict):

@@ -1,11 +1,11 @@
-"""What a cluster has, as the items that files declare. Also the way back to a file: `exporting.py`."""
+"""Reads a cluster's current state, as the same items that files declare."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
 from moldau.client.acls import acls
-from moldau.client.admin import Cluster, Topic
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declared.items import (
@@ -22,6 +22,7 @@ from moldau.client.declared.items import (
 )
 from moldau.client.declared.ledger import NAME
 from moldau.client.declared.plain import ALL_OTHERS, ENTITIES, entity_text
+from moldau.client.model import Topic
 from moldau.client.quotas import quotas
 from moldau.client.users import users
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -37,10 +38,10 @@ def existing(
     connect: ConnectClient | None,
     names: Collection[str] | None = None,
 ) -> tuple[dict[Key, Value], dict[str, Topic]]:
-    """Everything of these kinds, and the topics themselves, by name.
+    """All items of these kinds, and the topics by name.
 
-    `names`: of the topics whose settings are wanted, each of which is a request; all without it. Internal topics are
-    left out where they are not named.
+    `names`: the topics whose configs are needed (one request each); by default all. Internal topics are skipped unless
+    they are named.
     """
     found: dict[Key, Value] = {}
     topics: dict[str, Topic] = {}
@@ -69,7 +70,7 @@ def existing(
 
 
 def is_internal(topic: Topic) -> bool:
-    """Whether nobody declares it: the cluster's own, and that of earlier runs."""
+    """Whether it is one of the cluster's internal topics or a ledger topic."""
     return topic.internal or topic.name.startswith("__") or topic.name == NAME or topic.name.startswith(f"{NAME}-")
 
 
@@ -79,4 +80,4 @@ def _entries(connection: Connection) -> list[Key]:
     except KafkaError as error:
         if error.code not in _NOT_THERE:
             raise
-        return []  # no authorizer: `Applier.check` refuses new ones
+        return []  # no authorizer: `Applier.check` rejects new ones

@@ -1,4 +1,4 @@
-"""Items written as a file that reads back as the same: TOML, JSON or YAML. It holds no passwords."""
+"""Writes items as TOML, JSON or YAML that reads back unchanged. The output contains no passwords."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from moldau.client.declared.planning import is_secret_name
 FORMATS = ("toml", "yaml", "json")
 NOTE = "This file holds no passwords."
 NOTE_OF_USERS = (
-    "Where these users are, they keep theirs. Else they get new ones, each written to the file that `generate` names."
+    "Existing users keep their passwords. New users get one, which is written to the file that `generate` names."
 )
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 _UNSEEN = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
@@ -22,7 +22,7 @@ _PLACEHOLDER = re.compile(r"\$\{[^{}]*\}")
 
 
 def document(items: Mapping[Key, Value]) -> dict[str, Any]:
-    """The plain form of `plain.py`, with everything in an order that stays."""
+    """The items in the native format, in a stable order."""
     acls: list[str] = []
     quotas: dict[str, dict[str, Any]] = {}
     tables: dict[str, dict[str, Any]] = {"topics": {}, "users": {}, "connectors": {}}
@@ -47,7 +47,7 @@ def document(items: Mapping[Key, Value]) -> dict[str, Any]:
 
 
 def _without_secret(name: str, text: str) -> str:
-    """What points to a secret may stay."""
+    """A config provider placeholder is not a secret, and is kept."""
     return KEPT if is_secret_name(name) and not _PLACEHOLDER.fullmatch(text) else text
 
 
@@ -86,7 +86,7 @@ def _pairs(table: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _yaml(value: Any, indent: str) -> Iterator[str]:
-    """Block style; scalars as in JSON, which YAML reads as the same."""
+    """Block style, with JSON scalars, which YAML reads identically."""
     for name, inner in value.items():
         if isinstance(inner, dict):
             yield f"{indent}{_name(name)}:"
@@ -117,5 +117,5 @@ def _scalar(value: Any) -> str:
 
 
 def _text(text: str) -> str:
-    """A text between quotes, as JSON, TOML and YAML all read it."""
+    """A quoted string that is valid in JSON, TOML and YAML."""
     return _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))

@@ -1,14 +1,12 @@
-"""What files may declare, cut into items that can be compared one by one.
+"""What files can declare, split into items that are compared one by one.
 
-    key                                     value
-    topic orders                            TopicSize(partitions, replicas)
-    setting orders retention.ms             its text
-    user alice SCRAM-SHA-512                where the password comes from
-    acl allow User:alice read on topic ...  nothing
-    quota user=alice producer_byte_rate     a number
-    connector logs                          its settings
-
-Lives here: the items, as plain values. Reading files is `documents.py`'s, `plain.py`'s and `strimzi.py`'s business.
+key                                     value
+topic orders                            TopicSize(partitions, replicas)
+setting orders retention.ms             its text
+user alice SCRAM-SHA-512                where the password comes from
+acl allow User:alice read on topic ...  nothing
+quota user=alice producer_byte_rate     a number
+connector logs                          its configs
 """
 
 from __future__ import annotations
@@ -24,23 +22,23 @@ KINDS = (TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR)
 
 MIN_IN_SYNC = "min.insync.replicas"
 
-# Brokers make these by themselves, with settings of their own.
+# Brokers create these topics themselves, with their own configs.
 BROKERS_TOPICS = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
 
-# In the place of a secret that is in no file: whatever is there stays.
+# Stands for a secret that was not exported: the current value is kept.
 KEPT = "[hidden]"
 
 
 class BadDeclaration(ConfigError):
-    """A file says what cannot be. The message names the file and the place."""
+    """A file is invalid. The message names the file and the location."""
 
 
 class Differs(MoldauError):
-    """The cluster cannot become what is wanted. Each line is a reason."""
+    """The declared state cannot be applied. Each line is one reason."""
 
 
 class Key(NamedTuple):
-    """`name`: of the resource; `part`: what of it, where it has parts."""
+    """`name`: the resource's name. `part`: its config, mechanism or quota key, if any."""
 
     kind: str
     name: str
@@ -51,7 +49,7 @@ class Key(NamedTuple):
 
 
 class TopicSize(NamedTuple):
-    """None: whatever the broker makes, or there is."""
+    """None means the broker's default, or the current value."""
 
     partitions: int | None = None
     replicas: int | None = None
@@ -59,9 +57,9 @@ class TopicSize(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PasswordSource:
-    """Where a password comes from: the first line of a file, a variable, or a file that is made with one, once.
+    """The first line of a `file`, an environment `variable`, or a file that is generated once (`made`).
 
-    Without any the user has to be there already. `text` is for passwords that a Secret in the files holds.
+    `text` is a password from a Kubernetes Secret. Without any source, the user must already exist.
     """
 
     file: str = ""
@@ -78,16 +76,16 @@ Value = TopicSize | PasswordSource | str | float | Mapping[str, str] | None
 
 
 class Wanted:
-    """All that the files declare, and which of them says what."""
+    """Everything that the files declare, with the source of each item."""
 
     def __init__(self) -> None:
         self.items: dict[Key, Value] = {}
         self.sources: dict[Key, str] = {}
-        self.notes: list[str] = []  # what the files have and we pass over
+        self.notes: list[str] = []  # what was skipped, for the user
         self.empty: list[str] = []  # files without any content
 
     def limit_replicas(self, most: int) -> None:
-        """Declare topics for a cluster of fewer brokers. As many may be away as before, as far as that is possible."""
+        """Cap replicas for a smaller cluster, and min.insync.replicas so that one broker may be down if possible."""
         for key, value in self.items.items():
             if isinstance(value, TopicSize) and (value.replicas or 0) > most:
                 self.items[key] = value._replace(replicas=most)
@@ -95,12 +93,12 @@ class Wanted:
                 self.items[key] = str(min(int(str(value)), max(1, most - 1)))
 
     def add(self, key: Key, value: Value, source: str) -> None:
-        """Raises BadDeclaration where two files, or two places, disagree."""
+        """Raises InvalidDeclaration if two declarations conflict."""
         if key in self.items and self.items[key] != value:
-            raise BadDeclaration(f"{source}: {key} is declared in {self.sources[key]} already, and differently")
+            raise BadDeclaration(f"{source}: {key} conflicts with its declaration in {self.sources[key]}")
         if key.kind in (TOPIC, SETTING) and key.name in BROKERS_TOPICS:
             if key.kind == TOPIC:
-                self.notes.append(f"{source}: topic {key.name} is left to the brokers")
+                self.notes.append(f"{source}: topic {key.name} is skipped: the brokers manage it")
             return
         self.items[key] = value
         self.sources.setdefault(key, source)

@@ -1,13 +1,13 @@
-"""What earlier runs of `apply` made, so that `--prune` takes away nothing else.
+"""Records what earlier runs of `apply` created, so that `--prune` deletes nothing else.
 
-Kept in a compacted topic of the cluster itself: every machine sees it, and it works on any Kafka. Labels on the
-resources would not: topics take no settings that a broker does not know, users and access control entries have none.
+It is a compacted topic, so every machine sees it and it works on any Kafka. Labels would not: topics accept no unknown
+configs, and users and ACLs have none.
 
     topic  _moldau-applied-SET (_moldau-applied for the default set), one partition, cleanup.policy=compact
     key    ["default","topic","orders",""]        the set of files, and the item
-    value  {"id":"V797..."}                       the id of the topic, also for its settings: one that was made anew by
-                                                  somebody else is not ours
-                                                  null: taken away again
+    value  {"id":"V797..."}                       the topic's id, also for its configs: a topic that somebody else
+                                                  recreated is not ours
+                                                  null: the item was deleted
 
 A named set has its own topic, because whoever can write it decides what `--prune` deletes. Earlier releases kept all
 sets in _moldau-applied; a set that has records there continues there.
@@ -28,7 +28,8 @@ from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.declared.items import Key
 from moldau.client.errors import NotFound, Unreachable
-from moldau.client.fetching import EARLIEST, LATEST, BulkReader
+from moldau.client.fetching import BulkReader
+from moldau.client.model import EARLIEST, LATEST
 from moldau.client.rights import CODES, TOPIC, Right, missing_rights, require_rights
 
 NAME = "_moldau-applied"
@@ -51,7 +52,7 @@ def topic_of(name: str) -> str:
 
 
 class Ledger:
-    """The records of one set. `made`: items with what identifies them."""
+    """The records of one set. `made`: the created items, with their ids."""
 
     def __init__(self, connection: Connection, cluster: Cluster, name: str) -> None:
         self._connection = connection
@@ -95,7 +96,7 @@ class Ledger:
             return False
 
     def load(self) -> None:
-        """Read the topic, if it is there. Raises Unreachable, KafkaError, KafkaException."""
+        """Read the topic, if it exists. Raises Unreachable, KafkaError, KafkaException."""
         needed = [self._right("read", optional="write,create")]
         try:
             self._cluster.topics([self.topic])
@@ -125,7 +126,7 @@ class Ledger:
             own, kind, name, part = msgspec.json.decode(key or b"", type=tuple[str, str, str, str])
             content = None if value is None else msgspec.json.decode(value, type=dict[str, str] | None)
         except msgspec.MsgspecError:
-            return  # not of ours
+            return  # not a ledger record
         if own != self._set:
             return
         if content is None:
@@ -134,13 +135,13 @@ class Ledger:
             self.made[Key(kind, name, part)] = content.get("id", "")
 
     def note(self, changes: Mapping[Key, str | None]) -> None:
-        """Write down what was made (its id, or nothing), or taken away (None). Raises KafkaException."""
+        """Record created items (with their id, or empty) and deleted ones (None). Raises KafkaException."""
         if not changes:
             return
         self.prepare()
         failures: list[KafkaException] = []
         if self._producer is None:
-            # Not idempotent: librdkafka takes up to a second to begin with that, and a note may be there twice.
+            # Not idempotent: librdkafka takes up to a second to initialize that, and duplicates are harmless.
             self._producer = self._connection.producer({"acks": "all", "linger.ms": 0})
         for key, id in changes.items():
             value = None if id is None else msgspec.json.encode({"id": id} if id else {})
@@ -152,12 +153,12 @@ class Ledger:
                 on_delivery=lambda error, _: failures.append(KafkaException(error)) if error else None,
             )
         if self._producer.flush(self._connection.timeout_s):
-            raise Unreachable(f"{self.topic} takes no records: what was changed is not written down")
+            raise Unreachable(f"{self.topic} did not acknowledge the records: the changes were made but not recorded")
         if failures:
             raise failures[0]
 
     def prepare(self) -> None:
-        """See that the topic is there. Raises KafkaException."""
+        """Create the topic if it is missing. Raises KafkaException."""
         if self._there:
             return
         require_rights(self._connection, [self._right("write,create", optional="read")])

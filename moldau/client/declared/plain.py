@@ -1,4 +1,4 @@
-"""Our own form of a cluster's description, the same in YAML, JSON and TOML.
+"""Moldau's native format for a cluster's declared state, the same in YAML, JSON and TOML.
 
 topics:      {orders: {partitions: 6, replicas: 3, config: {retention.ms: 604800000}}}
 users:       {alice: {password: {file: alice.password}, mechanisms: [SCRAM-SHA-512]}}
@@ -36,14 +36,14 @@ from moldau.security.scram import Mechanism
 
 SECTIONS = ("topics", "users", "acls", "quotas", "connectors")
 ENTITIES = ("user", "client-id", "ip")
-ALL_OTHERS = "<default>"  # every name without a quota of its own
+ALL_OTHERS = "<default>"  # the default entity
 MECHANISMS = {each.sasl_name: each for each in Mechanism}
 _PASSWORD = ("file", "env", "generate")
 _ENTITY = re.compile(r'([a-z-]+)=("(?:[^"\\]|\\.)*"|[^,]*)(?:,|$)', re.DOTALL)
 
 
 def declare(document: dict[str, Any], source: str, wanted: Wanted) -> None:
-    """Take one document. Raises BadDeclaration."""
+    """Add the items of one document. Raises InvalidDeclaration."""
     whole = Table({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
     for name, topic in whole.tables("topics"):
         wanted.add(Key(TOPIC, name), TopicSize(topic.whole("partitions"), topic.whole("replicas")), source)
@@ -55,7 +55,7 @@ def declare(document: dict[str, Any], source: str, wanted: Wanted) -> None:
         password = _password(user, source)
         for mechanism in user.rows("mechanisms") or [Mechanism.SCRAM_SHA_512.sasl_name]:
             if mechanism not in MECHANISMS:
-                raise BadDeclaration(f"{user.where}: mechanisms: there are {', '.join(MECHANISMS)}")
+                raise BadDeclaration(f"{user.where}: mechanisms: valid values are {', '.join(MECHANISMS)}")
             wanted.add(Key(USER, name, mechanism), password, source)
         user.end("password, mechanisms")
     for line in whole.rows("acls"):
@@ -74,7 +74,7 @@ def _password(user: Table, source: str) -> PasswordSource:
     found = [(kind, where.text(kind)) for kind in _PASSWORD if kind in where.left]
     where.end(", ".join(_PASSWORD))
     if len(found) > 1:
-        raise BadDeclaration(f"{where.where}: one of {', '.join(_PASSWORD)}")
+        raise BadDeclaration(f"{where.where}: give only one of {', '.join(_PASSWORD)}")
     kind, text = found[0] if found else ("", "")
     place = beside(source, text)
     return PasswordSource(
@@ -85,12 +85,12 @@ def _password(user: Table, source: str) -> PasswordSource:
 
 
 def beside(source: str, name: str) -> str:
-    """A file that another one names stands beside it."""
+    """Resolve a path relative to the file that names it."""
     return os.path.join(os.path.dirname(source), name)
 
 
 def acl_keys(line: str, where: str) -> list[Key]:
-    """The entries of a sentence. Raises BadDeclaration."""
+    """The ACLs of one line. Raises InvalidDeclaration."""
     try:
         return [Key(ACL, acl_text.sentence(each)) for each in acl_text.parse(line)]
     except NotAnEntry as error:
@@ -100,15 +100,15 @@ def acl_keys(line: str, where: str) -> list[Key]:
 def _quota(row: Table, source: str, wanted: Wanted) -> None:
     entity = {kind: row.text(kind) for kind in ENTITIES if kind in row.left}
     if not entity or "" in entity.values():
-        raise BadDeclaration(f"{row.where}: whose quota is it? Give {', '.join(ENTITIES)}")
+        raise BadDeclaration(f"{row.where}: the quota has no entity: give one of {', '.join(ENTITIES)}")
     for key in list(row.left):
         wanted.add(Key(QUOTA, entity_text(entity), key), number(row.text(key), f"{row.where}: {key}"), source)
 
 
 def entity_text(entity: dict[str, str]) -> str:
-    """An entity of quotas as one word: user=alice,client-id=a
+    """A quota entity as one word: user=alice,client-id=a
 
-    A name with a comma stands in quotes: the user of a client certificate is CN=alice,O=Moldau.
+    A name with a comma is quoted, such as the certificate principal CN=alice,O=Moldau.
     """
     return ",".join(f"{kind}={_written(entity[kind])}" for kind in ENTITIES if kind in entity)
 
@@ -118,18 +118,18 @@ def _written(name: str) -> str:
 
 
 def entity_of(text: str) -> dict[str, str]:
-    """The names by kind in what `entity_text` wrote."""
+    """The inverse of `entity_text`."""
     return {
         found[1]: json.loads(found[2]) if found[2].startswith('"') else found[2] for found in _ENTITY.finditer(text)
     }
 
 
 def number(text: str, where: str) -> float:
-    """Raises BadDeclaration."""
+    """Raises InvalidDeclaration."""
     try:
         found = float(text)
     except ValueError:
         found = math.nan
     if not math.isfinite(found) or found < 0:
-        raise BadDeclaration(f"{where}: {text} is no number from 0 on")
+        raise BadDeclaration(f"{where}: {text} is not a non-negative number")
     return found

@@ -1,4 +1,4 @@
-"""What has to change so that a cluster is as its files say, and what cannot. Pure."""
+"""Compares the declared state with the current one, and plans the changes. Pure."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ SECRET_WORDS = (
 
 
 class Change(NamedTuple):
-    """`sign`: CREATE, CHANGE or DELETE. `text`: what a person is shown."""
+    """`sign`: CREATE, CHANGE or DELETE. `text`: the line that is shown to the user."""
 
     sign: str
     key: Key
@@ -44,7 +44,7 @@ class Change(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """`problems`: why nothing can be changed; each names the next step."""
+    """`problems`: why the plan cannot be applied; each names the next step."""
 
     changes: list[Change]
     problems: list[str]
@@ -53,7 +53,7 @@ class Plan(NamedTuple):
 def plan(
     wanted: Mapping[Key, Value], current: Mapping[Key, Value], made: Collection[Key], *, new_passwords: bool = False
 ) -> Plan:
-    """`made`: what an earlier run made and may be taken away; none of it where nothing is to be."""
+    """`made`: the items of earlier runs that may be pruned; empty if nothing is to be pruned."""
     changes: list[Change] = []
     problems: list[str] = []
     for key, value in wanted.items():
@@ -79,12 +79,12 @@ def _created(key: Key, value: Value) -> tuple[Change | None, str]:
         text += f" ({', '.join(said)})" if said else ""
     elif isinstance(value, PasswordSource):
         if not value.known:
-            return None, f"{key} is not there, and no file says where the password is from: add password: {{file: ...}}"
+            return None, f"{key} does not exist and has no password source: add password: {{file: ...}}"
         text += f" (its password goes to {value.made})" if value.made else ""
     elif isinstance(value, Mapping):
         hidden = [name for name, each in value.items() if each == KEPT]
         if hidden:
-            return None, f"{key} is not there, and {hidden[0]} stands as {KEPT}: write ${{file:...}} or ${{env:...}}"
+            return None, f"{key} does not exist, and {hidden[0]} is {KEPT}: write ${{file:...}} or ${{env:...}}"
     elif value is not None:
         text += f" = {_shown(value)}"
     return Change(CREATE, key, value, text), ""
@@ -107,10 +107,7 @@ def _changed(key: Key, value: Value, there: Value, *, new_passwords: bool) -> tu
 
 
 def _meaning(text: str) -> list[str | Decimal]:
-    """A topic's setting, equal for `compact, delete` and `compact,delete`, `0.50` and `0.5`, `True` and `true`.
-
-    Brokers tell a value in their own spelling.
-    """
+    """Normalize a topic config, as brokers do: `compact, delete` and `compact,delete`, `0.50` and `0.5` are equal."""
     found: list[str | Decimal] = []
     for part in text.split(","):
         word = part.strip()
@@ -125,7 +122,7 @@ def _resized(key: Key, value: TopicSize, there: TopicSize) -> tuple[Change | Non
     name, problem = key.name, ""
     if value.replicas is not None and value.replicas != there.replicas:
         problem = (
-            f"topic {name} has {there.replicas} replicas, wanted are {value.replicas}: that moves data. First run "
+            f"topic {name} has {there.replicas} replicas, but {value.replicas} are declared: that moves data. Run "
             f"`moldau reassign plan --topic {name} --replication-factor {value.replicas} --save plan.json`, then "
             "`moldau reassign apply plan.json`"
         )
@@ -133,8 +130,8 @@ def _resized(key: Key, value: TopicSize, there: TopicSize) -> tuple[Change | Non
         return None, problem
     if there.partitions is not None and value.partitions < there.partitions:
         return None, (
-            f"topic {name} has {there.partitions} partitions, wanted are {value.partitions}: none can be taken "
-            f"away. Write {there.partitions}, or copy the records to a new topic"
+            f"topic {name} has {there.partitions} partitions, but {value.partitions} are declared: partitions "
+            f"cannot be removed. Write {there.partitions}, or copy the records to a new topic"
         )
     text = f"{key}: {value.partitions} partitions (was {there.partitions}); keys go to other partitions from now on"
     return Change(CHANGE, key, value, text), problem
@@ -143,11 +140,15 @@ def _resized(key: Key, value: TopicSize, there: TopicSize) -> tuple[Change | Non
 def _setting(name: str, before: str | None, after: str | None) -> str:
     if is_secret_name(name):
         return f"{name} changes"
-    return f"{name} goes" if after is None else f"{name} = {after}" + (f" (was {before})" if before is not None else "")
+    return (
+        f"{name} is removed"
+        if after is None
+        else f"{name} = {after}" + (f" (was {before})" if before is not None else "")
+    )
 
 
 def is_secret_name(name: str) -> bool:
-    """Whether a connector's setting may hold a secret, as far as its name says."""
+    """Whether a config's name suggests a secret."""
     return any(word in name.lower() for word in SECRET_WORDS)
 
 

@@ -1,4 +1,4 @@
-"""Files and folders to one description of a cluster."""
+"""Loads files and directories into one declared state."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from moldau.client.declared.items import BadDeclaration, Wanted
 
 
 def read(paths: Sequence[str], strimzi_cluster: str = "") -> Wanted:
-    """All that files, the files below folders, and standard input (-) declare. Raises BadDeclaration, OSError.
+    """Load files, directories (recursively) and standard input (-). Raises InvalidDeclaration, OSError.
 
-    `strimzi_cluster`: whose resources are taken, where files have those of several clusters.
+    `strimzi_cluster`: the cluster to select if the files have resources of several.
     """
     wanted = Wanted()
     resources: list[strimzi.Document] = []
@@ -40,7 +40,7 @@ def _files(paths: Sequence[str]) -> Iterator[str]:
             continue
         if not os.path.isdir(path):
             if path.lower().rpartition(".")[2] not in ENDINGS:
-                raise BadDeclaration(f"{path}: its name says no format; there are .{', .'.join(ENDINGS)}")
+                raise BadDeclaration(f"{path}: unknown file extension; use one of .{', .'.join(ENDINGS)}")
             yield path
             continue
         found = [

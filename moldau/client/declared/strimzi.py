@@ -1,10 +1,7 @@
-"""Strimzi's resources as they stand in a Kubernetes cluster's files: KafkaTopic, KafkaUser, KafkaConnector.
+"""Reads Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources, in all versions of `kafka.strimzi.io`.
 
-All versions of `kafka.strimzi.io`. A password comes from a Secret in the same files, else from a file NAME.password
-beside them, which is made once. Other kinds of resources are passed over, and named; so are those that Strimzi's
-operators would not touch either.
-
-Lives here: their fields. What they come to are the items of `items.py`.
+A password comes from a Secret in the same files, or else from a file NAME.password beside them, which is generated
+once. Other resource kinds, and resources that Strimzi's operators would not manage, are skipped with a note.
 """
 
 from __future__ import annotations
@@ -47,12 +44,12 @@ Document = tuple[str, dict[str, Any]]  # its file, its content
 
 
 def is_resource(document: Mapping[str, Any]) -> bool:
-    """Whether a document is one of Kubernetes."""
+    """Whether a document is a Kubernetes resource."""
     return "apiVersion" in document and "kind" in document
 
 
 def declare(documents: Iterable[Document], wanted: Wanted, cluster: str = "") -> None:
-    """Take resources, of which one may need another; only those of `cluster` if it is given. Raises BadDeclaration."""
+    """Add the items of all resources, or of those of `cluster`. Raises InvalidDeclaration."""
     resources = _of_one_cluster([each for document in documents for each in _unpacked(*document)], cluster)
     secrets = {_name(content): content for _, content in resources if content["kind"] == "Secret"}
     for source, content in resources:
@@ -63,22 +60,22 @@ def declare(documents: Iterable[Document], wanted: Wanted, cluster: str = "") ->
             if not name:
                 raise BadDeclaration(f"{source}: a {kind} has no metadata.name")
             if _is_left_alone(content):
-                wanted.notes.append(f"{source}: {kind} {name} is not managed, as its annotations say")
+                wanted.notes.append(f"{source}: {kind} {name} is skipped: its annotations mark it as unmanaged")
                 continue
             read(name, Table(content.get("spec"), f"{source}: {kind} {name}: spec"), source, wanted, secrets)
         elif kind != "Secret":
-            wanted.notes.append(f"{source}: {kind} {_name(content)} is left to Kubernetes")
+            wanted.notes.append(f"{source}: {kind} {_name(content)} is skipped: it is not a topic, user or connector")
 
 
 def _unpacked(source: str, content: dict[str, Any]) -> list[Document]:
-    """A List holds others."""
+    """Expand a Kubernetes List."""
     if not str(content["kind"]).endswith("List") or not isinstance(content.get("items"), list):
         return [(source, content)]
     return [(source, each) for each in content["items"] if isinstance(each, dict) and is_resource(each)]
 
 
 def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
-    """Leave out topics and users of other clusters than `cluster`. Raises BadDeclaration where none is named."""
+    """Drop the topics and users of other clusters. Raises InvalidDeclaration if the cluster is ambiguous."""
     labels = [
         str(_metadata(content, "labels").get(CLUSTER_LABEL, ""))
         if content["kind"] in ("KafkaTopic", "KafkaUser")
@@ -89,7 +86,7 @@ def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
     if not cluster and len(found) > 1:
         raise BadDeclaration(
             f"the files are for the clusters {', '.join(found)}, as the labels {CLUSTER_LABEL} say: --strimzi-cluster "
-            "NAME takes those of one"
+            "NAME selects one"
         )
     if cluster and cluster not in found:
         raise BadDeclaration(f"no KafkaTopic or KafkaUser has the label {CLUSTER_LABEL}: {cluster}")
@@ -129,13 +126,13 @@ def _user(name: str, spec: Table, source: str, wanted: Wanted, secrets: Mapping[
         password = _password(name, login, source, secrets)
         wanted.add(Key(USER, name, Mechanism.SCRAM_SHA_512.sasl_name), password, source)
     elif kind not in ("", TLS, TLS_EXTERNAL):
-        raise BadDeclaration(f"{login.where}: type: there are {SCRAM}, {TLS}, {TLS_EXTERNAL}")
+        raise BadDeclaration(f"{login.where}: type: valid values are {SCRAM}, {TLS}, {TLS_EXTERNAL}")
     if kind == TLS:
-        wanted.notes.append(f"{source}: KafkaUser {name}: `moldau cert issue {name}` makes the certificate")
+        wanted.notes.append(f"{source}: KafkaUser {name}: `moldau cert issue {name}` creates the certificate")
     known_as = f"CN={name}" if kind in (TLS, TLS_EXTERNAL) else name
     rights = spec.table("authorization")
     if rights.text("type", "simple") != "simple":
-        raise BadDeclaration(f"{rights.where}: type: only simple is known")
+        raise BadDeclaration(f"{rights.where}: type: only simple is supported")
     for row in rights.rows("acls"):
         for entry in _entries(Table(row, f"{rights.where}: acls"), f"User:{known_as}"):
             wanted.add(Key(ACL, acl_text.sentence(entry)), None, source)
@@ -153,7 +150,7 @@ def _user(name: str, spec: Table, source: str, wanted: Wanted, secrets: Mapping[
 def _password(name: str, login: Table, source: str, secrets: Mapping[str, Any]) -> PasswordSource:
     reference = login.table("password").table("valueFrom").table("secretKeyRef")
     secret, key = reference.text("name"), reference.text("key")
-    if not secret and name in secrets:  # as Strimzi made it
+    if not secret and name in secrets:  # the Secret that Strimzi generates
         secret, key = name, "password"
     if not secret:
         return PasswordSource(made=beside(source, f"{name}.password"))
@@ -172,7 +169,7 @@ def _password(name: str, login: Table, source: str, secrets: Mapping[str, Any]) 
     except KeyError:
         raise BadDeclaration(f"{where} has no key {key}") from None
     except ValueError:
-        raise BadDeclaration(f"{where}: {key} is no text in base64") from None
+        raise BadDeclaration(f"{where}: {key} is not base64-encoded text") from None
 
 
 def _entries(row: Table, principal: str) -> list[AclBinding]:
@@ -207,7 +204,9 @@ def _connector(name: str, spec: Table, source: str, wanted: Wanted, _secrets: Ma
         settings["tasks.max"] = str(tasks)
     state = "paused" if spec.text("pause").lower() == "true" else spec.text("state", "running")
     if state != "running":
-        wanted.notes.append(f"{source}: KafkaConnector {name} runs once it is made, though it should be {state}")
+        wanted.notes.append(
+            f"{source}: KafkaConnector {name} will run once it is created, although it is declared as {state}"
+        )
     wanted.add(Key(CONNECTOR, name), settings, source)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.acls import acls, create_acls, delete_acls, rules
-from moldau.client.cluster_state import may
+from moldau.client.model import may
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged

@@ -6,7 +6,7 @@ import json
 
 from starlette.responses import Response
 
-from moldau.client.link import NotSpoken
+from moldau.client.errors import NotSpoken
 from moldau.client.wire import Brokers
 from moldau.console.audit_log import SETTING, Events, audit_topic, newest
 from moldau.console.failures import PageError

@@ -7,9 +7,9 @@ from typing import Any
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import BrokerSetting, alter_broker_settings, broker_settings
-from moldau.client.cluster_state import may
+from moldau.client.broker_settings import alter_broker_settings, broker_settings
 from moldau.client.errors import NotFound
+from moldau.client.model import Config, may
 from moldau.client.wire import Brokers
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post
@@ -68,7 +68,7 @@ def show_one(context: Context) -> Response:
     if node not in rows:
         raise NotFound(f"Broker {node} is not in the cluster.")
     q, everything = context.query.get("q", ""), context.query.get("all") == "1"
-    settings: list[BrokerSetting] = []
+    settings: list[Config] = []
     refused = ""
     if node in found.state.alive:
         settings, _, refused = context.login.survey(f"settings {node}", lambda brokers: _settings(brokers, node))
@@ -85,7 +85,7 @@ def show_one(context: Context) -> Response:
     )
 
 
-def _settings(brokers: Brokers, node: int) -> list[BrokerSetting]:
+def _settings(brokers: Brokers, node: int) -> list[Config]:
     brokers.refresh()
     return broker_settings(brokers, node)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.wire_admin import delete_records
-from moldau.client.wire_topics import LATEST, TopicInfo, delete_topic, offsets
+from moldau.client.model import LATEST, Topic
+from moldau.client.offsets_by_time import delete_records, topic_offsets
 from moldau.console.failures import PageError, describe
 from moldau.console.page import Context, Page, post
 from moldau.console.pages.topics import survey
@@ -14,7 +14,7 @@ from moldau.console.pages.trim import event_warning
 RECORDS, TOPICS = "records", "topics"
 
 
-def _chosen(context: Context) -> list[TopicInfo]:
+def _chosen(context: Context) -> list[Topic]:
     """The selected topics that exist and may be deleted. Raises PageError."""
     known = context.login.survey("topics", survey).value.topics
     found = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
@@ -43,16 +43,17 @@ def _what(context: Context) -> str:
 def delete(context: Context) -> Response:
     """Delete them one by one. A failure for one topic does not stop the others."""
     chosen, what, refused = _chosen(context), _what(context), []
+    admin = context.login.admin() if what == TOPICS else None
     for topic in chosen:
         try:
             if warning := event_warning(context, topic):
                 refused.append(f"{topic.name} was kept. {warning} Delete it on its own page, which asks for its name.")
                 continue
+            if admin is not None:
+                admin.delete_topic(topic.name)
+                continue
             with context.login.brokers() as brokers:
-                if what == TOPICS:
-                    delete_topic(brokers, topic.name)
-                    continue
-                ends = offsets(brokers, [topic], LATEST)
+                ends = topic_offsets(brokers, [topic], LATEST)
             delete_records(context.login.connection, ends)
         except Exception as error:
             known = describe(error)

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from moldau.client.cluster_state import may
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRefused
 from moldau.client.errors import NotFound
+from moldau.client.model import may
 from moldau.console.connector_form import config_of, fields, shown
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post

@@ -8,11 +8,10 @@ from contextlib import suppress
 
 from starlette.responses import JSONResponse, Response
 
-from moldau.client.cluster_state import may
 from moldau.client.errors import NotFound
 from moldau.client.group_lag import GroupLag
-from moldau.client.group_state import GroupState, delete_group, one_group
-from moldau.client.wire_admin import delete_committed
+from moldau.client.group_state import delete_committed, delete_group, one_group
+from moldau.client.model import GroupState, may
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post
 from moldau.console.pages.groups import group_row

@@ -5,7 +5,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.balancing import CannotPlace, Move, copied_bytes, plan
-from moldau.client.cluster_state import may
+from moldau.client.model import may
 from moldau.client.reassignments import (
     Reassignment,
     confined_topics,

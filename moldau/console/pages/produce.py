@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from starlette.responses import Response
 
-from moldau.client.wire_topics import TopicInfo
-from moldau.client.wire_topics import topic as topic_info
+from moldau.client.cluster_state import describe_topic
+from moldau.client.model import Topic
 from moldau.console import producing
 from moldau.console.encoding import encode
 from moldau.console.failures import PageError, describe
@@ -48,7 +48,7 @@ def show(context: Context) -> Response:
 
 
 def _form(
-    context: Context, topic: TopicInfo, key: Field, value: Field, headers: str, *, status: int = 200, problem: str = ""
+    context: Context, topic: Topic, key: Field, value: Field, headers: str, *, status: int = 200, problem: str = ""
 ) -> Response:
     return topic_page(
         context,
@@ -136,7 +136,7 @@ def resend(context: Context) -> Response:
     record = _given(context, context.params["topic"])
     topic = context.form.get("to", "").strip() or record.topic
     with context.login.brokers() as brokers:
-        topic_info(brokers, topic)  # fail here: a producer would auto-create a missing topic
+        describe_topic(brokers, topic)  # fail here: a producer would auto-create a missing topic
     headers = [(name, _bytes(content)) for name, content in record.headers]
     sent = producing.send(context.login.connection, topic, _bytes(record.key), _bytes(record.value), headers)
     return _done(context, topic, sent)

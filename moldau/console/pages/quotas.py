@@ -6,7 +6,7 @@ import math
 
 from starlette.responses import Response
 
-from moldau.client.cluster_state import may
+from moldau.client.model import may
 from moldau.client.quotas import alter_quotas, quotas
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post

@@ -7,7 +7,7 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.errors import NotFound
-from moldau.client.wire_topics import TopicInfo
+from moldau.client.model import Topic
 from moldau.console.page import Context, Page, get
 from moldau.console.pages.topics import Survey, survey, troubled
 from moldau.console.tables import arranged
@@ -15,7 +15,7 @@ from moldau.console.tables import arranged
 COLUMNS = ("id", "leader", "start", "end", "records")
 
 
-def find(context: Context) -> tuple[TopicInfo, Survey, float, str]:
+def find(context: Context) -> tuple[Topic, Survey, float, str]:
     """The topic that the path selects. Raises NotFound."""
     name = context.params["topic"]
     found, age_s, problem = context.login.survey("topics", survey)
@@ -37,7 +37,7 @@ TABS = (
 )
 
 
-def topic_page(context: Context, template: str, tab: str, *, topic: TopicInfo, **values: Any) -> Response:
+def topic_page(context: Context, template: str, tab: str, *, topic: Topic, **values: Any) -> Response:
     """Render a topic's tab, adding the values that all tabs share."""
     tabs = [
         (key, title, context.url("topics", topic.name, *filter(None, [path])))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.wire_topics import Setting, add_partitions, alter_settings, delete_topic, settings
+from moldau.client.broker_settings import topic_settings
+from moldau.client.model import Config
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post
 from moldau.console.pages.topic import find, topic_page
@@ -25,9 +26,9 @@ def show(context: Context) -> Response:
     )
 
 
-def _settings(context: Context, name: str) -> list[Setting]:
+def _settings(context: Context, name: str) -> list[Config]:
     with context.login.brokers() as brokers:
-        return settings(brokers, name)
+        return topic_settings(brokers, name)
 
 
 def review(context: Context) -> Response:
@@ -37,8 +38,7 @@ def review(context: Context) -> Response:
     if not setting and not removing:
         raise PageError("Nothing was changed: give a setting another value, or empty it for the default.")
     before = {each.name: each for each in _settings(context, topic.name)}
-    with context.login.brokers() as brokers:
-        alter_settings(brokers, topic.name, setting, removing, validate_only=True)
+    context.login.admin().alter_topic(topic.name, setting, removing, validate_only=True)
     return topic_page(
         context,
         "topic_settings_review.html",
@@ -56,13 +56,12 @@ def change(context: Context) -> Response:
     removing = list(context.lists.get("unset", ()))
     if not setting and not removing:
         raise PageError("Nothing was changed.")
-    with context.login.brokers() as brokers:
-        alter_settings(brokers, name, setting, removing)
+    context.login.admin().alter_topic(name, setting, removing, validate_only=False)
     changed = ", ".join(sorted({*setting, *removing}))
     return context.done(f"Changed: {changed}.", context.url("topics", name, "settings"))
 
 
-def _changes(context: Context, found: list[Setting]) -> tuple[dict[str, str], list[str]]:
+def _changes(context: Context, found: list[Config]) -> tuple[dict[str, str], list[str]]:
     """The configs to set and to remove. An empty field resets a config to its default."""
     setting: dict[str, str] = {}
     removing: list[str] = []
@@ -80,8 +79,7 @@ def _changes(context: Context, found: list[Setting]) -> tuple[dict[str, str], li
 def grow(context: Context) -> Response:
     """Add partitions."""
     name, total = context.params["topic"], whole(context.form, "total", 0, 100_000)
-    with context.login.brokers() as brokers:
-        add_partitions(brokers, name, total)
+    context.login.admin().add_partitions(name, total, validate_only=False)
     return context.done(f"{name} has {total} partitions now.", context.url("topics", name, "partitions"))
 
 
@@ -90,8 +88,7 @@ def delete(context: Context) -> Response:
     name = context.params["topic"]
     if context.form.get("name", "").strip() != name:
         raise PageError(f"Nothing was deleted: type the topic's name, {name}, to delete it.")
-    with context.login.brokers() as brokers:
-        delete_topic(brokers, name)
+    context.login.admin().delete_topic(name)
     return context.done(f"Topic {name} was deleted.", context.url("topics"))
 
 

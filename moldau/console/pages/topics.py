@@ -7,18 +7,11 @@ from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
+from moldau.client.cluster_state import all_topics, cluster_operations
+from moldau.client.log_dirs import replica_sizes
+from moldau.client.model import EARLIEST, LATEST, Key, Topic
+from moldau.client.offsets_by_time import topic_offsets
 from moldau.client.wire import Brokers
-from moldau.client.wire_topics import (
-    EARLIEST,
-    LATEST,
-    Key,
-    TopicInfo,
-    all_topics,
-    cluster_operations,
-    create_topic,
-    offsets,
-    sizes,
-)
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post
 from moldau.console.tables import arranged
@@ -32,13 +25,13 @@ COLUMNS = ("name", "partitions", "replicas", "records", "bytes")
 class Survey(NamedTuple):
     """All topics that one login can see. `bytes` is None if it may not describe log directories."""
 
-    topics: dict[str, TopicInfo]
+    topics: dict[str, Topic]
     starts: dict[Key, int]
     ends: dict[Key, int]
     bytes: dict[str, int] | None
     may: frozenset[str]  # the allowed operations on the cluster
 
-    def records(self, topic: TopicInfo) -> int | None:
+    def records(self, topic: Topic) -> int | None:
         """An estimate of the record count: compaction and transactions leave gaps in the offsets."""
         known = [self.ends[key] - self.starts[key] for key in topic.keys if key in self.ends and key in self.starts]
         return sum(known) if known or not topic.partitions else None
@@ -47,12 +40,11 @@ class Survey(NamedTuple):
 def survey(brokers: Brokers) -> Survey:
     """Load all topics with a few requests."""
     topics = all_topics(brokers)
-    starts, ends = offsets(brokers, topics.values(), EARLIEST), offsets(brokers, topics.values(), LATEST)
+    starts, ends = topic_offsets(brokers, topics.values(), EARLIEST), topic_offsets(brokers, topics.values(), LATEST)
     of_topics: dict[str, int] | None = {}
     try:
-        for replicas in sizes(brokers).values():
-            for (name, _), size in replicas.items():
-                of_topics[name] = of_topics.get(name, 0) + size  # type: ignore[index,union-attr]
+        for (name, _), size in replica_sizes(brokers):
+            of_topics[name] = of_topics.get(name, 0) + size  # type: ignore[index,union-attr]
     except KafkaError:
         of_topics = None
     return Survey(topics, starts, ends, of_topics, cluster_operations(brokers))
@@ -71,7 +63,7 @@ def show(context: Context) -> Response:
     return context.page("topics.html", page=page, may=found.may, age_s=age_s, problem=problem, internal=internal, q=q)
 
 
-def _row(found: Survey, topic: TopicInfo) -> dict[str, Any]:
+def _row(found: Survey, topic: Topic) -> dict[str, Any]:
     return {
         "name": topic.name,
         "internal": topic.internal,
@@ -84,7 +76,7 @@ def _row(found: Survey, topic: TopicInfo) -> dict[str, Any]:
     }
 
 
-def troubled(topic: TopicInfo) -> int:
+def troubled(topic: Topic) -> int:
     """How many partitions have no leader, or replicas that are not in sync."""
     return sum(part.leader < 0 or len(part.isr) < len(part.replicas) for part in topic.partitions)
 
@@ -95,8 +87,7 @@ def create(context: Context) -> Response:
     if not name:
         raise PageError("A topic needs a name.")
     configs = _configs(context.form)
-    with context.login.brokers() as brokers:
-        create_topic(brokers, name, _count(context, "partitions"), _count(context, "replicas"), configs)
+    context.login.admin().create_topic(name, _count(context, "partitions"), _count(context, "replicas"), configs)
     return context.done(f"Topic {name} was created.", context.url("topics", name))
 
 

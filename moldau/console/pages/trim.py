@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.wire_admin import delete_records
-from moldau.client.wire_topics import EARLIEST, LATEST, Key, TopicInfo, offsets, settings
+from moldau.client.broker_settings import topic_settings
+from moldau.client.model import EARLIEST, LATEST, Key, Topic
+from moldau.client.offsets_by_time import delete_records, topic_offsets
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, post
 from moldau.console.pages.topic import find, topic_page
@@ -51,16 +52,16 @@ def trim(context: Context) -> Response:
     return context.done(text, context.url("topics", topic.name, "partitions"))
 
 
-def event_warning(context: Context, topic: TopicInfo) -> str:
+def event_warning(context: Context, topic: Topic) -> str:
     """Why the topic's name must be typed first; empty for an ordinary topic."""
     if "DESCRIBE_CONFIGS" not in topic.may:
         return MAYBE_EVENTS
     with context.login.brokers() as brokers:
-        found = settings(brokers, topic.name)
+        found = topic_settings(brokers, topic.name)
     return EVENTS if any(each.name == APPEND_CONDITION and each.value != "none" for each in found) else ""
 
 
-def _chosen(context: Context, topic: TopicInfo) -> list[Key]:
+def _chosen(context: Context, topic: Topic) -> list[Key]:
     if not context.form.get("partition", ""):
         return topic.keys
     key = topic.name, whole(context.form, "partition", 0, 1 << 31)
@@ -69,9 +70,9 @@ def _chosen(context: Context, topic: TopicInfo) -> list[Key]:
     return [key]
 
 
-def _offsets(context: Context, topic: TopicInfo, where: int) -> dict[Key, int]:
+def _offsets(context: Context, topic: Topic, where: int) -> dict[Key, int]:
     with context.login.brokers() as brokers:
-        return offsets(brokers, [topic], where)
+        return topic_offsets(brokers, [topic], where)
 
 
 PAGE = Page("/topics", "", [post("/topics/{topic}/trim", trim)])

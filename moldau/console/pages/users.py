@@ -6,7 +6,7 @@ import secrets
 
 from starlette.responses import Response
 
-from moldau.client.cluster_state import may
+from moldau.client.model import may
 from moldau.client.users import delete_user, set_password, users
 from moldau.console.failures import PageError
 from moldau.console.page import Context, Page, get, post

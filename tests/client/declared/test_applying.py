@@ -106,7 +106,7 @@ def test_where_passwords_come_from(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert len(password(new)) == 32
     file.write_text("\n")
     for source, problem in (
-        (PasswordSource(variable="EVE"), "EVE is to hold a password"),
+        (PasswordSource(variable="EVE"), "password variable EVE is not set"),
         (PasswordSource(file=str(file)), "is empty"),
         (PasswordSource(file=str(tmp_path / "none")), "No such file"),
     ):

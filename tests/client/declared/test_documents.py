@@ -42,13 +42,13 @@ def test_anchors_and_merges() -> None:
     ("name", "text", "problem"),
     [
         ("a.yaml", "a: 1\nb: [\n", r"a\.yaml, line 3, column 1"),
-        ("a.yaml", "a: 1\na: 2\n", "a is there twice"),
+        ("a.yaml", "a: 1\na: 2\n", "a is defined twice"),
         ("a.yaml", "a: {{ .Values.a }}\n", "`helm template`"),
         ("a.yaml", "a: !!python/object/apply:os.system ['true']", "could not determine a constructor"),
         ("a.yaml", "a: \x00", "a NUL character"),
         ("a.yaml", "- 1", "not list"),
-        ("a.json", '{"a": 1, "a": 2}', "a is there twice"),
-        ("a.json", "{", "no JSON"),
+        ("a.json", '{"a": 1, "a": 2}', "a is defined twice"),
+        ("a.json", "{", "not valid JSON"),
         ("a.toml", "a.b = 1\na.b = 2\n", "needs quotes"),
         (
             "a.yaml",
@@ -68,7 +68,7 @@ def test_what_is_broken_is_named(name: str, text: str, problem: str) -> None:
 
 def test_without_pyyaml_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "yaml", None)
-    with pytest.raises(BadDeclaration, match=r"pip install 'moldau\[apply\]'"):
+    with pytest.raises(BadDeclaration, match=r"needs PyYAML.* -m pip install .*pyyaml"):
         read("a.yaml", "a: 1")
     assert read("a.toml", "a = 1") == [{"a": 1}]
 
@@ -77,19 +77,19 @@ def test_tables_refuse_what_nobody_knows() -> None:
     table = Table({"a": 1, "b": {"c": "x"}, "n": "3", "rest": 1}, "file")
     assert (table.text("a"), table.text("none", "-"), table.whole("n"), table.whole("none")) == ("1", "-", 3, None)
     assert [(name, inner.text("c")) for name, inner in Table({"t": {"x": {"c": "1"}}}, "f").tables("t")] == [("x", "1")]
-    with pytest.raises(BadDeclaration, match="file: b is not known; there are a, n"):
+    with pytest.raises(BadDeclaration, match="file: b is unknown; valid keys are a, n"):
         table.end("a, n")
     for value in ("0", "-1", "x", "1.5", "²"):
-        with pytest.raises(BadDeclaration, match="no whole number"):
+        with pytest.raises(BadDeclaration, match="not a positive integer"):
             Table({"n": value}, "file").whole("n")
-    with pytest.raises(BadDeclaration, match="a table of names"):
+    with pytest.raises(BadDeclaration, match="a mapping"):
         table.table("rest")
-    with pytest.raises(BadDeclaration, match="is a list"):
+    with pytest.raises(BadDeclaration, match="must be a list"):
         Table({"a": 1}, "file").rows("a")
 
 
 def test_settings_are_texts() -> None:
     found = texts({"a": {"b": True, "c": {"d": 1}}, "e": ["x", 2], "f": None}, "")
     assert found == {"a.b": "true", "a.c.d": "1", "e": "x,2"}
-    with pytest.raises(BadDeclaration, match="a text or a number"):
+    with pytest.raises(BadDeclaration, match="a string or a number"):
         text_of([{"a": 1}], "file")

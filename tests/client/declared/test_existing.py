@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from moldau.client.admin import Cluster, Topic
+from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.declared.existing import existing, is_internal
 from moldau.client.declared.items import Key, TopicSize
+from moldau.client.model import Topic
 
 
 def test_topics_with_their_own_settings(connection: Connection) -> None:

@@ -11,7 +11,7 @@ def test_two_files_may_say_the_same_but_not_disagree() -> None:
     wanted = Wanted()
     wanted.add(Key(TOPIC, "orders"), TopicSize(3), "a.yaml")
     wanted.add(Key(TOPIC, "orders"), TopicSize(3), "b.yaml")
-    with pytest.raises(BadDeclaration, match=r"b\.yaml: topic orders is declared in a\.yaml already"):
+    with pytest.raises(BadDeclaration, match=r"b\.yaml: topic orders conflicts with its declaration in a\.yaml"):
         wanted.add(Key(TOPIC, "orders"), TopicSize(4), "b.yaml")
 
 

@@ -44,15 +44,15 @@ def test_everything() -> None:
 @pytest.mark.parametrize(
     ("document", "problem"),
     [
-        ({"topic": {}}, "topic is not known; there are topics, users"),
-        ({"topics": {"a": {"partition": 1}}}, "topics: a: partition is not known"),
-        ({"users": {"a": {"password": "secret"}}}, "a table of names"),
+        ({"topic": {}}, "topic is unknown; valid keys are topics, users"),
+        ({"topics": {"a": {"partition": 1}}}, "topics: a: partition is unknown"),
+        ({"users": {"a": {"password": "secret"}}}, "a mapping"),
         ({"users": {"a": {"password": {"file": "a", "env": "b"}}}}, "one of file, env, generate"),
-        ({"users": {"a": {"mechanisms": ["PLAIN"]}}}, "there are SCRAM-SHA-256"),
+        ({"users": {"a": {"mechanisms": ["PLAIN"]}}}, "valid values are SCRAM-SHA-256"),
         ({"acls": ["alice may read"]}, "expected an ACL of the form"),
-        ({"quotas": [{"producer_byte_rate": 1}]}, "whose quota"),
-        ({"quotas": [{"user": "", "producer_byte_rate": 1}]}, "whose quota"),
-        ({"quotas": [{"user": "a", "producer_byte_rate": "much"}]}, "no number"),
+        ({"quotas": [{"producer_byte_rate": 1}]}, "has no entity"),
+        ({"quotas": [{"user": "", "producer_byte_rate": 1}]}, "has no entity"),
+        ({"quotas": [{"user": "a", "producer_byte_rate": "much"}]}, "not a non-negative number"),
     ],
 )
 def test_what_cannot_be_is_named(document: dict[str, Any], problem: str) -> None:

@@ -41,10 +41,12 @@ def test_what_is_new_and_what_changes() -> None:
 
 def test_what_cannot_be_names_the_next_step() -> None:
     fewer, moved = said({ORDERS: TopicSize(2)}, {ORDERS: TopicSize(3, 1)}), {ORDERS: TopicSize(3, 3)}
-    assert fewer[0].startswith("topic orders has 3 partitions, wanted are 2: none can be taken away. Write 3")
+    assert fewer[0].startswith(
+        "topic orders has 3 partitions, but 2 are declared: partitions cannot be removed. Write 3"
+    )
     assert "moldau reassign plan --topic orders --replication-factor 3" in said(moved, {ORDERS: TopicSize(3, 1)})[0]
-    assert "where the password is from" in said({ALICE: PasswordSource()}, {})[0]
-    assert f"stands as {KEPT}" in said({LOGS: {"password": KEPT}}, {})[0]
+    assert "has no password source" in said({ALICE: PasswordSource()}, {})[0]
+    assert f"password is {KEPT}" in said({LOGS: {"password": KEPT}}, {})[0]
 
 
 def test_only_what_was_made_before_goes() -> None:
@@ -64,7 +66,7 @@ def test_passwords_change_when_asked() -> None:
 def test_secrets_of_connectors_do_not_show(name: str) -> None:
     there: dict[Key, Value] = {LOGS: {"topic": "a", name: "pencil", "old": "1"}}
     assert said({LOGS: {"topic": "b", name: "eraser"}}, there) == [
-        f"~ connector logs: topic = b (was a); {name} changes; old goes"
+        f"~ connector logs: topic = b (was a); {name} changes; old is removed"
     ]
     assert said({LOGS: {"topic": "a", name: KEPT, "old": "1"}}, there) == []
     (change,) = plan({LOGS: {"topic": "b", name: KEPT}}, there, []).changes

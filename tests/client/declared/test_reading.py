@@ -30,5 +30,5 @@ def test_what_is_no_file_of_ours_is_said(tmp_path: Path) -> None:
     with pytest.raises(BadDeclaration, match="has no file that ends"):
         read([str(tmp_path)])
     (tmp_path / "a.txt").write_text("")
-    with pytest.raises(BadDeclaration, match="says no format"):
+    with pytest.raises(BadDeclaration, match="unknown file extension"):
         read([str(tmp_path / "a.txt")])

@@ -80,14 +80,14 @@ def test_passwords_of_secrets() -> None:
     made = "apiVersion: v1\nkind: Secret\nmetadata: {name: alice}\ndata: {password: cGVuY2ls}\n"
     found = wanted(resource("KafkaUser", "{authentication: {type: scram-sha-512}}") + made).items
     assert found[Key("user", "alice", "SCRAM-SHA-512")] == PasswordSource(text="pencil"), "the one that Strimzi made"
-    for more, problem in (("", "kubectl get secret s"), (secret, "no key p"), (secret + "data: {p: '%'}", "no text")):
+    for more, problem in (("", "kubectl get secret s"), (secret, "no key p"), (secret + "data: {p: '%'}", "not base64")):
         with pytest.raises(BadDeclaration, match=problem):
             wanted(resource("KafkaUser", login) + more)
 
 
 def test_a_connector_that_should_not_run_is_named() -> None:
     for spec in ("{class: x, state: stopped}", "{class: x, pause: true}"):
-        assert "though it should be" in wanted(resource("KafkaConnector", spec)).notes[0]
+        assert "although it is declared as" in wanted(resource("KafkaConnector", spec)).notes[0]
     assert wanted(resource("KafkaConnector", "{class: x, state: running, pause: false}")).notes == []
 
 
@@ -103,16 +103,16 @@ def test_connectors_lists_and_what_is_not_ours() -> None:
         "tasks.max": "2",
         "topic": "t",
     }
-    assert found.notes == ["k/a.yaml: Deployment  is left to Kubernetes"]
+    assert found.notes == ["k/a.yaml: Deployment  is skipped: it is not a topic, user or connector"]
     assert not is_resource({"topics": {}})
 
 
 @pytest.mark.parametrize(
     ("kind", "spec", "problem"),
     [
-        ("KafkaTopic", "{partition: 1}", "partition is not known"),
-        ("KafkaTopic", "{partitions: none}", "no whole number"),
-        ("KafkaUser", "{authentication: {type: kerberos}}", "there are scram-sha-512"),
+        ("KafkaTopic", "{partition: 1}", "partition is unknown"),
+        ("KafkaTopic", "{partitions: none}", "not a positive integer"),
+        ("KafkaUser", "{authentication: {type: kerberos}}", "valid values are scram-sha-512"),
         ("KafkaUser", "{authorization: {type: opa}}", "only simple"),
         ("KafkaUser", "{authorization: {acls: [{resource: {type: shop}, operations: [Read]}]}}", "kind of resource"),
         ("KafkaUser", "{authorization: {acls: [{resource: {type: topic}}]}}", "operations are missing"),

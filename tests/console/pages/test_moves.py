@@ -12,7 +12,7 @@ from tests.console.pages.conftest import Full
 def test_one_broker_has_nothing_to_give_away(full: Full) -> None:
     assert "No reassignment is in progress." in full.web.get("/brokers/moves").text
     assert "the partitions are balanced" in full.web.get("/brokers/moves?plan=1").text
-    assert "these can have it" in full.web.get("/brokers/moves?plan=1&topic=orders&factor=2").text
+    assert "only these can host it" in full.web.get("/brokers/moves?plan=1&topic=orders&factor=2").text
     assert "is not a valid replication factor" in full.web.get("/brokers/moves?plan=1&factor=0").text
     assert "Topic x does not exist" in full.web.get("/brokers/moves?plan=1&topic=x").text
 

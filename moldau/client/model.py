@@ -1,0 +1,138 @@
+"""The values that describe a cluster, whether librdkafka or our codec fetched them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from moldau.security.acl import Operation
+
+Key = tuple[str, int]  # topic, partition
+Address = tuple[str, int]
+
+# The special timestamps of ListOffsets.
+LATEST, EARLIEST = -1, -2
+# The value of `authorized_operations` if the broker omits them.
+NOT_TOLD = -0x80000000
+
+
+def may(operations: int, operation: Operation) -> bool:
+    """Whether a response's `authorized_operations` include an operation. True if the broker omitted them."""
+    return operations == NOT_TOLD or bool(operations >> operation & 1)
+
+
+@lru_cache
+def operation_names(operations: int) -> frozenset[str]:
+    """The names in a response's `authorized_operations`: READ, WRITE, DELETE, ALTER, ..."""
+    return frozenset(each.name for each in Operation if each > Operation.ALL and may(operations, each))
+
+
+@dataclass(frozen=True, slots=True)
+class Broker:
+    id: int
+    host: str
+    port: int
+    rack: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Partition:
+    """`leader` is -1 if there is none."""
+
+    id: int
+    leader: int
+    replicas: tuple[int, ...]
+    isr: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Topic:
+    """`operations`: the user's authorized operations, as a bit field."""
+
+    name: str
+    id: str
+    internal: bool
+    partitions: tuple[Partition, ...]
+    operations: int = NOT_TOLD
+
+    @property
+    def replication_factor(self) -> int:
+        return max((len(partition.replicas) for partition in self.partitions), default=0)
+
+    @property
+    def keys(self) -> list[Key]:
+        return [(self.name, partition.id) for partition in self.partitions]
+
+    @property
+    def may(self) -> frozenset[str]:
+        return operation_names(self.operations)
+
+
+@dataclass(frozen=True, slots=True)
+class Config:
+    """One config of a topic or broker. `source` is Kafka's: DYNAMIC_TOPIC_CONFIG, DEFAULT_CONFIG and so on.
+
+    `value` is None for secrets. `default` is the value without the topic's override, if it is known.
+    """
+
+    name: str
+    value: str | None
+    source: str
+    default: str | None = None
+    read_only: bool = False
+    sensitive: bool = False
+    documentation: str = ""
+
+    @property
+    def own(self) -> bool:
+        """Whether it is set on the topic itself."""
+        return self.source == "DYNAMIC_TOPIC_CONFIG"
+
+    @property
+    def is_default(self) -> bool:
+        return self.source == "DEFAULT_CONFIG"
+
+    @property
+    def is_dynamic(self) -> bool:
+        """Whether it is a dynamic broker config, which can be deleted at run time."""
+        return self.source in ("DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG")
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A group member. Only members of KIP-848 groups have a `target` assignment, an `epoch` and a `pattern`."""
+
+    id: str
+    client_id: str
+    host: str
+    instance_id: str | None
+    assignment: tuple[Key, ...]
+    target: tuple[Key, ...] | None = None
+    epoch: int | None = None
+    classic: bool = True
+    pattern: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class GroupState:
+    """A group. `state` is Kafka's, in lower case. `kind`: classic, consumer (KIP-848), share or streams.
+
+    `operations`: the user's authorized operations. While the two epochs differ, members wait for a new assignment.
+    """
+
+    name: str
+    state: str
+    kind: str
+    coordinator: int = -1
+    assignor: str = ""
+    members: tuple[Member, ...] = ()
+    committed: Mapping[Key, int] = field(default_factory=dict)
+    operations: int = NOT_TOLD
+    epoch: int | None = None
+    assignment_epoch: int | None = None
+
+    @property
+    def owners(self) -> dict[Key, Member]:
+        """The member that each partition is assigned to."""
+        return {key: member for member in self.members for key in member.assignment}
