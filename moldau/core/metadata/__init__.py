@@ -1,1 +1,1 @@
-"""The cluster's metadata: record types, an immutable image, and the controller that decides over both."""
+"""Cluster metadata: its records, the immutable image built from them, and the controller that writes them."""

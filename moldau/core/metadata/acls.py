@@ -1,7 +1,7 @@
-"""Access control entries: created, deleted, replayed. Pure. What they decide is `security.acl`'s.
+"""CreateAcls, DeleteAcls and the replay of ACL records. Pure; `moldau.security.acl` evaluates the ACLs.
 
-An entry has an id in the log only; to everyone else it is its contents, and the same contents stand once. The checks,
-their order and words are Kafka's.
+An ACL has an id only in the log. Elsewhere it is identified by its contents, and duplicates are not stored. The checks,
+their order and the messages are Kafka's.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively l
 
 
 def acl_problem(acl: AclBinding) -> Refusal | None:
-    """Why an entry cannot be."""
+    """Why an ACL is invalid, or None."""
     if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
         return _invalid("The only valid name for the CLUSTER resource is kafka-cluster")
     if not acl.name:
@@ -48,7 +48,7 @@ def acl_problem(acl: AclBinding) -> Refusal | None:
 
 
 def is_for_filters(acl: AclBinding) -> bool:
-    """Whether it has what may stand in filters only."""
+    """Whether the ACL has a value (ANY, MATCH) that only filters may have."""
     return (
         acl.resource == Resource.ANY
         or acl.pattern in (Pattern.ANY, Pattern.MATCH)
@@ -58,7 +58,7 @@ def is_for_filters(acl: AclBinding) -> bool:
 
 
 def filter_problem(wanted: AclFilter) -> Refusal | None:
-    """Why nothing can be deleted by a filter."""
+    """Why a DeleteAcls filter is invalid, or None."""
     if wanted.resource not in _RESOURCES or wanted.pattern not in _PATTERNS:
         return _invalid("Unknown patternFilter.")
     if wanted.operation not in _OPERATIONS or wanted.permission not in _PERMISSIONS:
@@ -73,9 +73,9 @@ _PERMISSIONS = frozenset(Permission) - {Permission.UNKNOWN}
 
 
 def decide_creation(image: ClusterImage, wanted: Sequence[AclBinding], random: RandomBytes) -> Decision[list[Outcome]]:
-    """Create entries; one outcome each. One that is there already is made no second time.
+    """Create ACLs, with one result each. An existing ACL is not created again.
 
-    Where one of them is for filters, Kafka fails to read them: none is made.
+    As in Kafka, one ACL with a filter-only value fails the whole request.
     """
     if any(map(is_for_filters, wanted)):
         return Decision([], [Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)] * len(wanted))
@@ -94,7 +94,7 @@ def decide_creation(image: ClusterImage, wanted: Sequence[AclBinding], random: R
 
 
 def decide_deletion(image: ClusterImage, filters: Sequence[AclFilter]) -> Decision[list[Deleted]]:
-    """Delete what filters mean; each gets the entries that it meant, also those that another one meant too."""
+    """Delete the matching ACLs. Each filter's result lists all its matches, even those of another filter."""
     doomed: dict[bytes, None] = {}
     answers: list[Deleted] = []
     for each in filters:
@@ -140,7 +140,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 
 
 def dump(image: ClusterImage) -> Iterator[Record]:
-    """Records that make the entries again."""
+    """The snapshot records of the ACLs."""
     for id, acl in image.acls.items():
         yield _record(id, acl)
 

@@ -1,7 +1,7 @@
-"""Altering settings: what an AlterConfigs or IncrementalAlterConfigs comes to. Pure.
+"""AlterConfigs and IncrementalAlterConfigs. Pure.
 
-A resource changes as a whole or not at all; a refused one does not stop the others. The checks and their order are
-Kafka's. What only the broker that is meant can judge (which of its options may change) is checked by whoever calls.
+Each resource changes atomically, and a rejected one does not affect the others. The checks and their order are Kafka's.
+The caller checks which broker configs are dynamic, because only the target broker knows that.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from moldau.core.protocol.stored.metadata import ConfigRecord
 
 
 class Op(IntEnum):
-    """What is done with a setting; Kafka's numbers. APPEND and SUBTRACT are for lists."""
+    """Kafka's AlterConfigOp.OpType. APPEND and SUBTRACT apply to lists."""
 
     SET = 0
     DELETE = 1
@@ -40,7 +40,7 @@ class Op(IntEnum):
 
 
 class Change(NamedTuple):
-    """One setting. `op` is the wire's number, which may be none of `Op`."""
+    """A change of one config. `op` comes from the wire and may be invalid."""
 
     name: str
     op: int
@@ -48,7 +48,7 @@ class Change(NamedTuple):
 
 
 class Alteration(NamedTuple):
-    """What is asked of one resource. `whole`: the changes name everything that is to be set, the rest goes."""
+    """The changes to one resource. With `whole` (AlterConfigs), configs that are not named are deleted."""
 
     resource_type: int
     name: str
@@ -58,14 +58,14 @@ class Alteration(NamedTuple):
 
 Outcome = Refusal | None
 
-CONDITION_FIXED = f"{CONDITION} is fixed when a topic is created: make a new topic, and copy the records"
+CONDITION_FIXED = f"{CONDITION} is fixed when a topic is created: create a new topic and copy the records"
 
-# What takes effect together is one batch of the metadata log, which Kafka bounds too.
+# An atomic change is one batch of the metadata log, whose size Kafka limits too.
 BATCH_BYTES_MAX = 8 * MIB
 
 
 def form_problem(alterations: Sequence[Alteration]) -> list[Outcome]:
-    """What is wrong with each as it stands, before anything is looked up."""
+    """The errors that can be found without looking at the metadata, one result per resource."""
     counts: dict[tuple[int, str], int] = {}
     for each in alterations:
         counts[each[:2]] = counts.get(each[:2], 0) + 1
@@ -93,7 +93,7 @@ def decide_alterations(
     brokers: Mapping[str, Option],
     group_limits: Mapping[str, int] = NO_LIMITS,
 ) -> Decision[list[Outcome]]:
-    """Alter resources that each stand once; one outcome each. `brokers`: the options of brokers, by key."""
+    """Alter distinct resources, with one result each. `brokers` has the broker options by key."""
     records: list[Record] = []
     outcomes: list[Outcome] = []
     for each in alterations:
@@ -114,7 +114,7 @@ def decide_alterations(
 def altered(
     settings: Mapping[str, str], alteration: Alteration, lists: Mapping[str, Option]
 ) -> dict[str, str] | Refusal:
-    """The settings as they will be. `lists`: options of which those that are lists can be appended to."""
+    """The configs after the change. `lists` has the options; those of type LIST allow APPEND and SUBTRACT."""
     result = {} if alteration.whole else dict(settings)
     for name, op, value in alteration.changes:
         if op == Op.DELETE:
@@ -159,7 +159,7 @@ def _alter(
         problem = _place_problem(image, name, {key: value for key, value in after.items() if key not in before})
     if problem is not None:
         return problem
-    # A broker's setting is written again even when it stays: Kafka's brokers reload what it names then.
+    # A broker config is written even if unchanged: Kafka's brokers then reload the files that it names.
     named = {change.name for change in alteration.changes} if kind == ResourceType.BROKER else set()
     keys = sorted({key for key in before.keys() | after.keys() if before.get(key) != after.get(key)} | named)
     return [ConfigRecord(resource_type=kind, resource_name=name, name=key, value=after.get(key)) for key in keys]
@@ -176,14 +176,14 @@ def _problem(image: ClusterImage, kind: int, name: str, settings: Mapping[str, s
 
 
 def _broker_problem(name: str) -> Outcome:
-    """Apache Kafka's controllers end, at every start anew, on a record whose broker is no 32-bit number."""
+    """Apache Kafka's controllers crash at every start on a record whose broker name is not a 32-bit integer."""
     if not re.fullmatch(r"[+-]?[0-9]{1,100}", name) or not -INT_MAX - 1 <= int(name) <= INT_MAX:
         return _invalid("Unable to parse broker name as a base 10 number.")
     return _invalid("Invalid negative broker ID.") if int(name) < 0 else None
 
 
 def _place_problem(image: ClusterImage, name: str, added: Mapping[str, str]) -> Outcome:
-    """Whether a topic is where its new settings are not known."""
+    """Reject `moldau.` configs for a topic that has replicas on Apache Kafka brokers."""
     replicas = {replica for partition in image.topics_by_name[name].partitions for replica in partition.replicas}
     problem = confined.problem(image, added, sorted(replicas))
     return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)

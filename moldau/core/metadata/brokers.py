@@ -1,7 +1,7 @@
-"""Brokers: registration, fencing, and who leads after one came back. Decides, and replays its records. Pure.
+"""Replay of broker records, and the registration of a broker whose controller is the only voter. Pure.
 
-A broker's epoch is the offset of its registration, so it rises with every start. Here is what a broker does that is
-alone with its controller; any other registers by a request (`registering.py`).
+A broker epoch is the offset of the registration record, so it rises with every start. All other brokers register with a
+BrokerRegistration request.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _FENCED = 1
 
 
 class Registration(NamedTuple):
-    """How a broker process introduces itself."""
+    """What a broker process registers with."""
 
     broker_id: int
     incarnation_id: bytes
@@ -59,7 +59,7 @@ class Registration(NamedTuple):
 
 
 def decide_registration(registration: Registration, offset: int) -> Decision[int]:
-    """Register and unfence; the answer is the broker's epoch. `offset` is the one the first record will get."""
+    """Register and unfence the broker. The result is its epoch: `offset`, which the first record will get."""
     register = RegisterBrokerRecord(
         broker_id=registration.broker_id,
         incarnation_id=registration.incarnation_id,
@@ -93,11 +93,11 @@ def decide_registration(registration: Registration, offset: int) -> Decision[int
 def decide_claims(
     image: ClusterImage, broker_id: int, settings: TopicSettings = default_settings
 ) -> Iterator[Decision[None]]:
-    """What a broker leads after its start, in chunks.
+    """The partition changes after this broker's start, in chunks.
 
-    What others have in sync is led by them: this broker's log may have become shorter. The rest it leads in a higher
-    leader epoch; also a partition without a leader, if it is in sync or was the last to be (KIP-966). What lies in a
-    directory that is not online any more is led by nobody.
+    Its logs may have become shorter, so other in-sync replicas lead where there are any. It leads its remaining
+    partitions in a new leader epoch, and also leaderless ones for which it is in the ISR, eligible or the last known
+    leader (KIP-966). Partitions in an offline directory get no leader.
     """
     return leadership.in_chunks(_claims(image, broker_id, settings))
 
@@ -201,7 +201,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 
 
 def dump(image: ClusterImage) -> Iterator[RegisterBrokerRecord]:
-    """Records that make the image's brokers again."""
+    """The snapshot records of the brokers."""
     for broker in image.brokers.values():
         yield RegisterBrokerRecord(
             broker_id=broker.id,

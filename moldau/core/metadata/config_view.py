@@ -1,8 +1,6 @@
-"""What settings come to: a topic's LogConfig, a broker's settings in force, and the rows that describe them.
+"""The effective configs of this broker and of topics, and their DescribeConfigs entries. Read-only.
 
-A topic's value is the topic's own, else this broker's dynamic one, else the cluster's, else this broker's static
-one, else the default; the row names its source and, when asked, everything it was chosen from. Holds what this
-broker was told at its start; changes nothing.
+Precedence: topic config, dynamic broker config, dynamic cluster default, static broker config, built-in default.
 """
 
 from __future__ import annotations
@@ -25,14 +23,14 @@ CACHE_MAX = 1000
 
 NOT_ACTED_ON = "Accepted, checked and shown, but not acted on in this release."
 
-# A broker's key -> all keys that say the same in one unit or another, the strongest first.
+# For a broker key, all keys that set the same thing in some unit, highest precedence first.
 SPELLINGS: Mapping[str, tuple[str, ...]] = {
     key: tuple(key for key, _ in names) for names in BROKER_KEYS.values() if len(names) > 1 for key, _ in names
 }
 
 
 class Source(IntEnum):
-    """Where a value comes from; Kafka's numbers."""
+    """Kafka's ConfigSource: where a value comes from."""
 
     TOPIC = 1
     DYNAMIC_BROKER = 2
@@ -45,7 +43,7 @@ class Source(IntEnum):
 
 
 class ValueType(IntEnum):
-    """What a value is; Kafka's numbers."""
+    """Kafka's ConfigType."""
 
     UNKNOWN = 0
     BOOLEAN = 1
@@ -59,7 +57,7 @@ class ValueType(IntEnum):
 
 
 class Synonym(NamedTuple):
-    """A place that has a value for a setting, under the name it has there."""
+    """A value of a config at one source, under the name that it has there."""
 
     name: str
     value: str | None
@@ -67,7 +65,7 @@ class Synonym(NamedTuple):
 
 
 class Row(NamedTuple):
-    """One setting as DescribeConfigs and CreateTopics show it. `synonyms`: the value in force first."""
+    """One config as DescribeConfigs and CreateTopics return it. The first of `synonyms` is the effective value."""
 
     name: str
     value: str | None
@@ -79,23 +77,22 @@ class Row(NamedTuple):
     sensitive: bool = False
 
     def hidden(self) -> Row:
-        """The same of a secret: that it is set and where, never to what."""
+        """The same entry without its values, for a secret."""
         synonyms = [synonym._replace(value=None) for synonym in self.synonyms]
         return self._replace(value=None, synonyms=synonyms, sensitive=True)
 
 
 def value_type(option: Option) -> ValueType:
-    """Kafka's number of an option's type."""
     return ValueType[option.kind]
 
 
 def documentation(option: Option) -> str:
-    """An option's text, which says so when nothing acts on it."""
+    """The option's description, with a note if it has no effect."""
     return option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
 
 
 def shown(option: Option, text: str) -> str:
-    """A text somebody set as Kafka shows it: parsed and written again, where it can be."""
+    """A value as Kafka displays it: parsed and formatted again, if it is valid."""
     try:
         return option.text(option.parse(text))
     except ConfigError:
@@ -103,9 +100,10 @@ def shown(option: Option, text: str) -> str:
 
 
 class ConfigView:
-    """`options`: every option of this broker by key. `given`: what it was told, as text by key, checked.
+    """Resolves configs for one broker.
 
-    `plain`: keys without an option whose values are no secrets.
+    `options`: all broker options by key. `given`: the validated static configs. `plain`: keys without an option whose
+    values are not secret.
     """
 
     def __init__(
@@ -119,12 +117,12 @@ class ConfigView:
         self._defaults: tuple[Mapping[str, str], LogConfig] = (given, parse(LogConfig, topic_defaults(given)))
         self._cache: dict[frozenset[tuple[str, str]], tuple[LogConfig, LogConfig]] = {}
 
-    # -- what is in force
+    # -- effective configs
 
     def settings(self, image: ClusterImage) -> Mapping[str, str]:
-        """This broker's settings in force, as text by key: the same mapping until something dynamic changes.
+        """This broker's effective configs; the same object until a dynamic config changes.
 
-        What is set dynamically and is unknown, read-only or impossible counts for nothing.
+        Dynamic configs that are unknown, read-only or invalid are ignored.
         """
         cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
         own = image.config(ResourceType.BROKER, self._node_id)
@@ -147,12 +145,12 @@ class ConfigView:
         try:
             option.parse(text)
         except ConfigError as error:
-            log.warning("dynamic setting: %s; it is passed over", error)
+            log.warning("dynamic setting: %s; it is ignored", error)
             return False
         return True
 
     def topic_defaults(self, image: ClusterImage) -> LogConfig:
-        """What a topic goes by that sets nothing of its own."""
+        """The config of a topic without overrides."""
         settings = self.settings(image)
         if self._defaults[0] is not settings:
             config = parse(LogConfig, topic_defaults(settings))
@@ -160,9 +158,9 @@ class ConfigView:
         return self._defaults[1]
 
     def log_config(self, image: ClusterImage, topic: str) -> LogConfig:
-        """What a topic's logs go by: the same object until it changes, for all topics with the same settings.
+        """A topic's effective config. Topics with equal overrides share one object, until it changes.
 
-        A stored setting that this release does not know or allow counts for nothing.
+        Stored configs that are unknown or invalid in this release are ignored.
         """
         own = image.config(ResourceType.TOPIC, topic)
         defaults = self.topic_defaults(image)
@@ -179,16 +177,16 @@ class ConfigView:
             try:
                 config = parse(LogConfig, {key: text}, config)
             except ConfigError as error:
-                log.warning("topic %s: %s; the setting is passed over", topic, error)
+                log.warning("topic %s: %s; the setting is ignored", topic, error)
         if len(self._cache) >= CACHE_MAX:
             self._cache.clear()
         self._cache[settings] = (defaults, config)
         return config
 
-    # -- how it is described
+    # -- DescribeConfigs
 
     def topic_rows(self, image: ClusterImage, own: Mapping[str, str]) -> list[Row]:
-        """Every setting of a topic whose own ones are `own`, by name."""
+        """All configs of a topic with the overrides `own`, sorted by name."""
         defaults = topic_defaults(self.settings(image))
         rows: list[Row] = []
         for key, option in sorted(topic_options().items()):
@@ -204,7 +202,7 @@ class ConfigView:
         return rows
 
     def broker_rows(self, image: ClusterImage) -> list[Row]:
-        """Every setting of this broker, by name; of what nobody knows, that it was set."""
+        """All configs of this broker, sorted by name. Unknown keys are listed without their values."""
         settings = self.settings(image)
         rows: list[Row] = []
         for key, option in self.options.items():
@@ -223,7 +221,7 @@ class ConfigView:
         return sorted(rows, key=lambda row: row.name)
 
     def cluster_rows(self, image: ClusterImage) -> list[Row]:
-        """What was set for all brokers at once, by name; only what was."""
+        """The cluster-wide dynamic defaults that are set, sorted by name."""
         rows: list[Row] = []
         for key, value in sorted(image.config(ResourceType.BROKER, CLUSTER_DEFAULT).items()):
             option = self.options.get(key)
@@ -238,17 +236,16 @@ class ConfigView:
         return rows
 
     def _stranger(self, key: str, text: str, source: Source) -> Row:
-        """A key nobody knows may hold a secret: Kafka, too, shows no value then."""
+        """An unknown key may hold a secret, so its value is hidden, as in Kafka."""
         plain = key in self._plain
         value = text if plain else None
         kind = ValueType.STRING if plain else ValueType.UNKNOWN
         return Row(key, value, source, not plain, kind, [Synonym(key, value, source)], "", sensitive=not plain)
 
     def _synonyms(self, image: ClusterImage, key: str) -> list[Synonym]:
-        """Everything a broker's key was chosen from, the strongest first; the values as they were given.
+        """All values of a broker key as they were given, highest precedence first.
 
-        As in Kafka the list begins with the first place that has the key itself: a value that comes from another
-        spelling alone is not named.
+        As in Kafka, the list starts at the first source that has this exact key; synonyms before it are omitted.
         """
         names = SPELLINGS.get(key, (key,))
         found = list(self._places(image, names))

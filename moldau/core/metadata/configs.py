@@ -1,7 +1,4 @@
-"""Settings of topics and brokers in the metadata: what a topic may set, and the replay of its records. Pure.
-
-What a setting comes to for a log, and how it is described, is `config_view.py`'s.
-"""
+"""Validation of topic configs, and the replay of ConfigRecord. Pure."""
 
 from __future__ import annotations
 
@@ -22,17 +19,17 @@ TOO_LONG = f"Names and values of configs have {SHORT_MAX} bytes at most."
 
 
 def topic_options() -> Mapping[str, Option]:
-    """What a topic can set, by key."""
+    """The topic options by key."""
     return table(LogConfig)
 
 
 def too_long(text: str | None) -> bool:
-    """Whether Kafka could not read a name or value back from the metadata log."""
+    """Whether a name or value is too long for Kafka to read it back from the metadata log."""
     return text is not None and len(text) > SHORT_MAX // 4 and len(text.encode()) > SHORT_MAX
 
 
 def topic_config_problem(settings: Mapping[str, str]) -> str | None:
-    """Why a topic cannot have these settings, in Kafka's words; None if it can."""
+    """Why these topic configs are invalid, with Kafka's messages, or None."""
     for key, value in settings.items():
         if key not in topic_options():
             return f"Unknown topic config name: {key}"
@@ -58,12 +55,12 @@ def topic_config_problem(settings: Mapping[str, str]) -> str | None:
 
 
 def is_conditional(settings: Mapping[str, str]) -> bool:
-    """Whether a topic with these settings takes records by the versions of their keys."""
+    """Whether these topic configs enable conditional append."""
     return settings.get(CONDITION, "").strip() == KEY_VERSION
 
 
 def not_acted_on(settings: Mapping[str, str]) -> list[str]:
-    """Those of a topic's settings that ask for something which is accepted, but not done yet."""
+    """The keys among these topic configs that are accepted but have no effect."""
     options = topic_options()
     return [key for key, text in settings.items() if key in options and options[key].asks_in_vain(text)]
 
@@ -88,7 +85,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {ConfigRecord: _replay}
 
 
 def dump(image: ClusterImage) -> Iterator[ConfigRecord]:
-    """Records that make the image's settings again."""
+    """The snapshot records of the configs."""
     for (resource_type, name), settings in image.configs.items():
         for key, value in settings.items():
             yield ConfigRecord(resource_type=resource_type, resource_name=name, name=key, value=value)

@@ -1,5 +1,7 @@
-"""The active controller as the administrators' requests meet it: each is decided over the newest image by an area of
-its own, and answered when that is committed (`writer.py`)."""
+"""The controller's admin operations.
+
+Each is decided by a pure function over the latest image, and completes when its records are committed.
+"""
 
 from __future__ import annotations
 
@@ -53,10 +55,11 @@ A = TypeVar("A")
 
 
 class ControllerSettings(NamedTuple):
-    """What a controller is told. `bootstrap`: what a cluster without any metadata begins with.
+    """The controller's inputs from the node's configuration.
 
-    `group_limits`: brokers' settings that bound what may be set on a group, by key; Kafka's defaults hold for others.
-    `topics`: the settings in force of a topic. `side_by_side`: the brokers of a rack are on one machine.
+    `bootstrap`: the first records of a new cluster. `group_limits`: broker configs that limit group configs; missing
+    keys have Kafka's defaults. `topics`: gives a topic's effective config. `side_by_side`: the brokers of a rack share
+    one machine.
     """
 
     cluster_id: str
@@ -70,7 +73,7 @@ class ControllerSettings(NamedTuple):
 
 
 class Controller:
-    """What clients and this node's own broker ask of the metadata. Not for several threads."""
+    """The metadata operations of clients and of this node's broker. Not thread-safe."""
 
     def __init__(
         self,
@@ -82,7 +85,7 @@ class Controller:
         self._settings = settings
         self._clock = clock
         self._random = random
-        self._denied = False  # the active controller has refused this node a topic
+        self._denied = False  # the active controller denied this node's CreateTopics
         minimum = settings.topics(ClusterImage(), "").min_insync_replicas
         self.writer = MetadataWriter(
             quorum, settings.cluster_id, eligible.with_minimum(settings.bootstrap, minimum), clock
@@ -91,42 +94,42 @@ class Controller:
         self.membership = Membership(self.writer, settings.config, settings.topics, clock)
         self.broker_id = -1
         self.broker_epoch = -1
-        self.channel: ControllerChannel | None = None  # to the active controller, where another node may be it
+        self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
 
     @property
     def quorum(self) -> QuorumDriver:
-        """The log underneath, to be looked at: epochs and offsets."""
+        """The metadata log, for reading epochs and offsets."""
         return self.writer.quorum
 
     @property
     def image(self) -> ClusterImage:
-        """The cluster as it is committed."""
+        """The committed metadata."""
         return self.writer.image
 
     @property
     def latest(self) -> ClusterImage:
-        """The same with what was decided here and is not committed yet."""
+        """The metadata including this controller's uncommitted records."""
         return self.writer.latest
 
     @property
     def _elsewhere(self) -> ControllerChannel | None:
-        """The way to the active controller, unless it is this one, or there is no other."""
+        """The channel to the active controller; None if that is this node, or there is no other."""
         return None if self.writer.active else self.channel
 
     # --- start ---------------------------------------------------------------------------------------------------
 
     def load(self) -> None:
-        """Take in what is stored: `quorum.voters` says then whether this node is alone. Raises StorageError."""
+        """Load the stored metadata, and with it `quorum.voters`. Raises StorageError."""
         self.writer.load()
 
     def take_part(self) -> None:
-        """Take part in a quorum of several nodes; this node's broker registers by a request. Raises StorageError."""
+        """Join a quorum of several nodes. The broker then registers with a request. Raises StorageError."""
         self.writer.take_part()
 
     def start(self, registration: Registration) -> Pending[Refusal | bool]:
-        """Lead alone, register this broker and take over what it led. True when all of that is committed.
+        """Become leader as the only voter, register this broker and restore its leaderships. True once committed.
 
-        Raises StorageError for metadata that cannot be carried on.
+        Raises StorageError if the metadata is unusable.
         """
         self.writer.take_part()
         decision = brokers.decide_registration(registration, self.quorum.end_offset)
@@ -136,7 +139,7 @@ class Controller:
             return _done(refused)
         return self.writer.accept_all(brokers.decide_claims(self.latest, registration.broker_id, self._settings.topics))
 
-    # --- what it is asked ------------------------------------------------------------------------------------------
+    # --- operations ------------------------------------------------------------------------------------------------
 
     def create_topics(
         self,
@@ -146,7 +149,7 @@ class Controller:
         timeout_ms: int = WAIT_MS,
         admit: Admit = unlimited,
     ) -> Pending[Answers | Refusal]:
-        """Create topics; each name gets what was made, or a refusal of its own."""
+        """Create topics, with one result per name."""
         if timeout_ms <= 0:
             return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = creation.decide_creation(self.latest, wanted, self._settings.defaults, self._random, admit)
@@ -162,7 +165,7 @@ class Controller:
         timeout_ms: int = WAIT_MS,
         admit: Admit = unlimited,
     ) -> Pending[Outcomes | Refusal]:
-        """Give topics more partitions; each name is told whether it has them, or why not."""
+        """Add partitions to topics, with one result per name."""
         if timeout_ms <= 0:
             return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = growth.decide_growth(self.latest, growths, self._random, admit)
@@ -173,7 +176,7 @@ class Controller:
     def elect_leaders(
         self, wanted: Wanted, kind: Election, *, timeout_ms: int = WAIT_MS
     ) -> Pending[ElectionResults | Refusal]:
-        """Have partitions led by their preferred replicas, or by whoever is left."""
+        """Run preferred or unclean leader elections."""
         if timeout_ms <= 0:
             return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         return self.writer.submit(
@@ -187,14 +190,14 @@ class Controller:
         if timeout_ms <= 0:
             return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topics.decide_deletion(self.latest, doomed, admit)
-        if not decision.records and not self.writer.active:  # what is not there needs nobody to delete it
+        if not decision.records and not self.writer.active:  # unknown topics need no active controller
             return _done(decision.answer)
         return self.writer.submit(decision, timeout_ms)
 
     def ensure_topic(self, name: str) -> Pending[Refusal | bool]:
-        """Make a topic with the broker's defaults, or an internal one as it must be, unless it exists.
+        """Auto-create a topic unless it exists. True once it exists and is committed.
 
-        True when it exists and is committed; a refusal when it cannot be made.
+        An internal topic gets its own settings, any other the broker's defaults.
         """
         answer: Pending[Refusal | bool] = Pending()
 
@@ -207,7 +210,7 @@ class Controller:
         return answer
 
     def ensure_topics(self, names: Sequence[str], admit: Admit = unlimited) -> Pending[Answers | Refusal]:
-        """Like `ensure_topic`, for several names in one decision: each gets what was made, or why not."""
+        """Like `ensure_topic`, for several topics in one decision, with one result per name."""
         wanted = self.automatic(names)
         elsewhere = self._elsewhere
         if elsewhere is None:
@@ -222,7 +225,7 @@ class Controller:
         return answer
 
     def _say_if_denied(self, outcome: Answers | Refusal) -> None:
-        """Once. Clients only learn that no coordinator is available, and ask again without end."""
+        """Log the first denial. Clients only see that no coordinator is available, and retry forever."""
         for name, made in () if isinstance(outcome, Refusal) else outcome.items():
             if isinstance(made, Refusal) and made.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
                 self._denied = True
@@ -240,15 +243,17 @@ class Controller:
         return self.writer.submit(producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch), WAIT_MS)
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> Pending[Refusal | bool]:
-        """Record which directory this broker keeps replicas in, by (topic id, partition). True when committed."""
+        """Record the log directories of this broker's replicas, by (topic id, partition). True once committed."""
         elsewhere = self._elsewhere
         if elsewhere is not None:
             return remote.assign_directories(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch), wanted)
         return self.writer.accept_all(directories.decide_assignment(self.latest, self.broker_id, wanted))
 
     def keep_directories(self, online: Sequence[bytes]) -> Pending[Refusal | bool]:
-        """This broker has only these directories left. What it led in others is led by who has it in sync, if anybody
-        does. True when committed."""
+        """Record that only these directories are online. True once committed.
+
+        Partitions in the failed directories move their leadership to another in-sync replica, if there is one.
+        """
         image, broker_id = self.latest, self.broker_id
         if len(image.live_brokers()) > 1 and broker_id in image.brokers:
             gone = set(image.brokers[broker_id].directories) - set(online)
@@ -261,18 +266,18 @@ class Controller:
     def alter_configs(
         self, alterations: Sequence[Alteration], brokers: Mapping[str, Option], *, validate_only: bool = False
     ) -> Pending[list[Outcome] | Refusal]:
-        """Alter settings; one outcome for each resource. `brokers`: the options of brokers, by key."""
+        """Alter configs, with one result per resource. `brokers` has the broker options by key."""
         decision = decide_alterations(self.latest, alterations, brokers, self._settings.group_limits)
         if validate_only:
             decision = Decision([], decision.answer)
         return self.writer.submit(decision, WAIT_MS)
 
     def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.Outcome] | Refusal]:
-        """Create access control entries; one outcome each."""
+        """Create ACLs, with one result each."""
         return self.writer.submit(acls.decide_creation(self.latest, wanted, self._random), WAIT_MS)
 
     def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.Deleted] | Refusal]:
-        """Delete access control entries; each filter gets those it meant."""
+        """Delete ACLs; each filter's result lists its matches."""
         return self.writer.submit(acls.decide_deletion(self.latest, filters), WAIT_MS)
 
     def alter_scram_credentials(
@@ -282,13 +287,13 @@ class Controller:
         return self.writer.submit(scram.decide_alteration(self.latest, deletions, upsertions), WAIT_MS)
 
     def decide(self, decide: Callable[[ClusterImage, int], Decision[A]]) -> Pending[A | Refusal]:
-        """What `decide` comes to over the newest image and the wall clock: for areas that come with their own rules."""
+        """Submit the decision that `decide` makes from the latest image and the wall clock."""
         return self.writer.submit(decide(self.latest, self._clock.wall_ms()), WAIT_MS)
 
     def alter_quotas(
         self, alterations: Sequence[quotas.QuotaAlteration], *, validate_only: bool = False
     ) -> Pending[list[Refusal | None] | Refusal]:
-        """Set and remove quotas of clients; one outcome for each entity."""
+        """Set and remove client quotas, with one result per entity."""
         decision = quotas.decide_quotas(self.latest, alterations)
         if validate_only:
             decision = Decision([], decision.answer)
@@ -297,7 +302,7 @@ class Controller:
     def reassign(
         self, wanted: Sequence[reassigning.Reassignment], *, factor_may_change: bool, timeout_ms: int = WAIT_MS
     ) -> Pending[list[Refusal | None] | Refusal]:
-        """Give partitions to other brokers; one outcome each."""
+        """Start or cancel partition reassignments, with one result each."""
         if timeout_ms <= 0:
             return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = reassigning.decide_reassignments(
@@ -306,7 +311,7 @@ class Controller:
         return self.writer.submit(decision, timeout_ms)
 
     def unregister_broker(self, broker_id: int) -> Pending[Refusal | bool]:
-        """Forget a broker that will not come back. True when that is committed."""
+        """Unregister a broker that is gone for good. True once committed."""
         return self.writer.accept(
             reassigning.decide_unregistration(self.latest, broker_id, self.broker_id, self._settings.topics)
         )
@@ -314,11 +319,11 @@ class Controller:
     def update_features(
         self, updates: Sequence[features.FeatureUpdate], *, validate_only: bool = False
     ) -> Pending[Refusal | bool]:
-        """Give features other levels. True when all of them have theirs."""
+        """Change feature levels atomically. True once committed."""
         decision = features.decide_update(self.latest, updates, self.broker_id)
         refused = decision.answer
         level = next((each.level for each in reversed(updates) if each.name == features.KRAFT_VERSION), None)
-        if refused is None and level is not None:  # no record of the metadata: it is about the quorum's own
+        if refused is None and level is not None:  # kraft.version is stored in the quorum's control records
             refused = self.quorum.membership.upgrade(level, validate_only=validate_only)
         if validate_only or refused is not None:
             return self.writer.accept(Decision([], refused))
@@ -331,22 +336,22 @@ class Controller:
         return self.writer.accept(Decision(records, None))
 
     def cordon_directories(self, cordoned: Sequence[bytes]) -> Pending[Refusal | bool]:
-        """This broker puts nothing new into these directories. True when that is committed."""
+        """Record that these directories of this broker take no new replicas. True once committed."""
         return self.writer.accept_all(directories.decide_cordon(self.latest, self.broker_id, cordoned))
 
     def tick(self) -> None:
-        """Time passes. To be called now and then."""
+        """Handle timeouts and periodic work. Call it several times a second."""
         self.writer.tick()
         self.membership.tick()
 
     def automatic(self, names: Sequence[str]) -> list[NewTopic]:
-        """Topics as `ensure_topics` makes them."""
+        """The specifications with which these topics are auto-created."""
         return [self._automatic(name) for name in names]
 
     def _automatic(self, name: str) -> NewTopic:
-        """An internal topic's replication factor is capped at the brokers there are, also those that are down now.
+        """An internal topic's replication factor is capped at the number of registered brokers, running or not.
 
-        Of several on one machine one counts: their copies would be lost together.
+        Brokers on one machine count as one, because their replicas would be lost together.
         """
         internal = self._settings.internal_topics.get(name)
         if internal is None:
@@ -364,7 +369,7 @@ def _done(answer: A) -> Pending[A]:
 
 def _say_what_is_not_acted_on(answers: Answers) -> None:
     for name, made in answers.items():
-        if isinstance(made, Refusal) or name.startswith("__"):  # internal topics have what Kafka gives them
+        if isinstance(made, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
             continue
         idle = not_acted_on(made.configs)
         if idle:

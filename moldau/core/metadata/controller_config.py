@@ -1,4 +1,4 @@
-"""Settings of the active controller: how long a broker may be silent, and which elections it holds by itself."""
+"""Configuration of the active controller: broker sessions and automatic leader elections."""
 
 from __future__ import annotations
 
@@ -9,27 +9,25 @@ from moldau.core.base.options import INT_MAX, LONG_MAX, option
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControllerConfig:
-    """Under Kafka's keys, with Kafka's defaults."""
-
     session_timeout_ms: int = option(
         "broker.session.timeout.ms",
         9000,
         at_least=1,
         at_most=INT_MAX,
-        doc="A broker that sends no heartbeat for this long is fenced: others lead its partitions.",
+        doc="A broker that sends no heartbeat for this long is fenced: its partitions get other leaders.",
     )
     silence_max_ms: int = option(
         "moldau.broker.silence.max.ms",
         2800,
         at_least=0,
         at_most=INT_MAX,
-        doc="Others lead the partitions of a broker that sends no heartbeat for this long and does not answer when "
-        "asked. It stays in the cluster until its session ends. 0: only the session counts.",
+        doc="Leadership moves away from a broker that sends no heartbeat for this long and does not respond to a "
+        "probe. The broker is not fenced until its session expires. 0: wait for the session timeout.",
     )
     rebalances_leaders: bool = option(
         "auto.leader.rebalance.enable",
         True,
-        doc="Whether partitions go back to their preferred leaders by themselves.",
+        doc="Whether leadership returns to the preferred replicas automatically.",
     )
     rebalance_interval_s: int = option(
         "leader.imbalance.check.interval.seconds",

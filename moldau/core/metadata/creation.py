@@ -1,4 +1,4 @@
-"""How a new topic is checked, completed with defaults and placed: CreateTopics' rules in Kafka's words. Pure.
+"""CreateTopics: validation, defaults and replica placement, with Kafka's messages. Pure.
 
 The order of the checks is Kafka's, so that a topic that is wrong in two ways gets the error that Kafka gives.
 """
@@ -27,7 +27,7 @@ DUPLICATE = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
 
 
 class NewTopic(NamedTuple):
-    """A topic that is asked for. -1 asks for the broker's default; `assignments` are (partition, replicas)."""
+    """A topic to create. -1 means the broker's default; `assignments` are (partition, replicas)."""
 
     name: str
     num_partitions: int = DEFAULT
@@ -37,7 +37,7 @@ class NewTopic(NamedTuple):
 
 
 class Created(NamedTuple):
-    """A topic that was made, or would have been."""
+    """A topic that was created, or only validated."""
 
     id: bytes
     num_partitions: int
@@ -46,7 +46,7 @@ class Created(NamedTuple):
 
 
 class Defaults(NamedTuple):
-    """What -1 stands for."""
+    """The broker's `num.partitions` and `default.replication.factor`."""
 
     num_partitions: int = 1
     replication_factor: int = 1
@@ -65,7 +65,7 @@ def decide_creation(
     random: RandomBytes,
     admit: Admit = unlimited,
 ) -> Decision[Answers]:
-    """Create topics; each name is answered once, in the order asked. A refused one does not stop the others."""
+    """Create topics, with one result per name in request order. A rejected one does not affect the others."""
     answers: Answers = {}
     wanted: list[NewTopic] = []
     counts: dict[str, int] = {}
@@ -95,7 +95,7 @@ def decide_creation(
 
 
 def _partition_count(topic: NewTopic, defaults: Defaults) -> int:
-    """What a topic adds to the request. An impossible count adds nothing: it must not make room for others."""
+    """A topic's share of the request's partition limit. A negative count must not make room for other topics."""
     if topic.assignments:
         return len(topic.assignments)
     return defaults.num_partitions if topic.num_partitions == DEFAULT else max(topic.num_partitions, 0)
@@ -163,7 +163,7 @@ def _placed(
 
 
 def _assigned(image: ClusterImage, topic: NewTopic) -> list[list[int]] | Refusal:
-    """The replicas that the client chose, by partition."""
+    """Validate a manual assignment, and return its replicas by partition."""
     specified = "A manual partition assignment was specified, but"
     if topic.replication_factor != DEFAULT:
         return Refusal(ErrorCode.INVALID_REQUEST, f"{specified} replication factor was not set to -1.")

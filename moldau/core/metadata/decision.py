@@ -1,4 +1,4 @@
-"""What deciding a request comes to: the records that would make it so, and the answer once they are committed."""
+"""The result of a controller operation: the records to append, and the response once they are committed."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ A = TypeVar("A")
 # A declared message of `core.protocol.stored.metadata`.
 Record = Any
 
-# Asked before so many partitions are made or deleted; a refusal leaves them as they are (KIP-599).
+# The controller mutation quota (KIP-599): called with the number of partitions to create or delete, and may reject.
 Admit = Callable[[int], Refusal | None]
 
 
 def unlimited(_partitions: int) -> None:
-    """Nobody counts."""
+    """No mutation quota."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decision(Generic[A]):
-    """Records that take effect together, and the answer. No records: nothing changes."""
+    """Records that take effect atomically, possibly none, and the response."""
 
     records: list[Record]
     answer: A

@@ -1,7 +1,6 @@
-"""Log directories in the metadata: which replica lives in which, and what a lost one means. Decides only. Pure.
+"""Log directories in the metadata: replica assignment, offline and cordoned directories. Pure.
 
-A replica's directory stands in its partition's record as the directory's id (KIP-858); what a broker has online
-stands in its registration. `topics.py` and `brokers.py` replay the records.
+A partition record has the directory id of each replica (KIP-858). A broker's registration lists its online directories.
 """
 
 from __future__ import annotations
@@ -19,12 +18,12 @@ from moldau.core.metadata.image import (
 )
 from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord, PartitionChangeRecord
 
-# Partition changes of one append.
+# Partition changes per append.
 CHUNK = 2000
 
 
 def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
-    """The id of the directory that `broker_id` keeps its replica in; unassigned where that is not known."""
+    """The directory id of a broker's replica; UNASSIGNED_DIRECTORY if unknown."""
     for replica, directory in zip(partition.replicas, partition.directories, strict=False):
         if replica == broker_id:
             return directory
@@ -32,21 +31,21 @@ def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
 
 
 def default_directory(image: ClusterImage, broker_id: int) -> bytes:
-    """Where a new replica goes: a broker with one directory has no choice, any other chooses later."""
+    """The directory of a new replica. A broker with several directories chooses one later."""
     broker = image.brokers.get(broker_id)
     return broker.directories[0] if broker is not None and len(broker.directories) == 1 else UNASSIGNED_DIRECTORY
 
 
 def has_online(directories: Collection[bytes], directory: bytes) -> bool:
-    """Whether a replica in `directory` can be served by a broker that has `directories` online.
+    """Whether `directory` is online on a broker that registered `directories`.
 
-    A broker that tells none is of a time before directories had ids.
+    A broker that registered none predates directory ids.
     """
     return not directories or directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY) or directory in directories
 
 
 def homeless(image: ClusterImage, broker_id: int) -> list[str]:
-    """The partitions that nobody leads because `broker_id` does not have their directory, as topic-partition."""
+    """The partitions ("topic-index") that have no leader and whose directory on this broker is offline."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return []  # it was unregistered, and registers again
@@ -62,7 +61,7 @@ def homeless(image: ClusterImage, broker_id: int) -> list[str]:
 
 
 def offline_replicas(image: ClusterImage, partition: PartitionImage) -> list[int]:
-    """The replicas that nobody can serve now: their broker is fenced, or their directory is not online."""
+    """The replicas whose broker is fenced or unregistered, or whose directory is offline."""
     if partition.leader != NO_LEADER and len(partition.replicas) == 1:
         return []
     lost: list[int] = []
@@ -97,7 +96,7 @@ def decide_assignment(
 
 
 def decide_cordon(image: ClusterImage, broker_id: int, cordoned: Collection[bytes]) -> Iterator[Decision[None]]:
-    """A broker puts nothing new into these directories (KIP-1066)."""
+    """Record a broker's cordoned directories, which take no new replicas (KIP-1066)."""
     broker = image.brokers.get(broker_id)
     if broker is not None and set(broker.cordoned or ()) != set(cordoned):
         change = BrokerRegistrationChangeRecord(
@@ -107,9 +106,9 @@ def decide_cordon(image: ClusterImage, broker_id: int, cordoned: Collection[byte
 
 
 def decide_online(image: ClusterImage, broker_id: int, online: Collection[bytes]) -> Iterator[Decision[None]]:
-    """A broker has these directories left: register that, and take the leader from what stood in the others.
+    """Record a broker's online directories, and remove it as leader of the partitions in the others.
 
-    A last in-sync replica stays in sync, so that it leads again once its directory is back.
+    The last in-sync replica stays in the ISR, so that it leads again once its directory is back.
     """
     broker = image.brokers.get(broker_id)
     if broker is None or set(broker.directories) == set(online):

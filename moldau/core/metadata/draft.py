@@ -1,8 +1,7 @@
-"""A working copy of a `ClusterImage`: takes changes, then freezes into the next image.
+"""A mutable copy of a `MetadataImage` that collects changes and then becomes the next image.
 
-Maps are copied at their first change only, and a topic's partitions become a list while it is being
-changed, so a batch of records costs what it touches. Only the replay functions of the area modules
-(`topics.py`, `brokers.py`, ...) change a draft; a draft is used once, by one caller.
+Maps are copied on the first write, so a batch of records costs only what it touches. Only replay functions change a
+delta. It is used once, by one caller.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ class Overlay(Generic[K, V]):
         self._copy[key] = value
 
     def discard(self, key: K) -> V | None:
-        """Take `key` out; returns what it held, None if it was not there."""
+        """Remove `key` and return its value, or None."""
         if self._copy is None:
             if key not in self._base:
                 return None
@@ -54,7 +53,7 @@ class Overlay(Generic[K, V]):
         return iter(list(self._base if self._copy is None else self._copy))
 
     def frozen(self) -> Mapping[K, V]:
-        """The mapping as it is now; the base itself when nothing changed."""
+        """The current mapping; the base itself if nothing changed."""
         return self._base if self._copy is None else self._copy
 
 
@@ -79,8 +78,6 @@ class OpenTopic:
 
 
 class ImageDraft:
-    """The next image in the making."""
-
     __slots__ = (
         "_base",
         "_names",
@@ -113,13 +110,13 @@ class ImageDraft:
         self.acls: Overlay[bytes, AclBinding] = Overlay(base.acls)
 
     def add_topic(self, name: str, id: bytes) -> None:
-        """A topic without partitions yet. Raises CorruptData if its id is taken."""
+        """Add a topic without partitions. Raises CorruptData if its id is in use."""
         if id in self._open or self._topics.get(id) is not None:
-            raise CorruptData(f"metadata makes topic {name} with an id that is taken")
+            raise CorruptData(f"metadata creates topic {name} with an id that is in use")
         self._open[id] = OpenTopic(name, id, [])
 
     def topic(self, id: bytes) -> OpenTopic:
-        """The topic, open for changes. Raises CorruptData for one that is not there."""
+        """The topic in mutable form. Raises CorruptData if it does not exist."""
         topic = self._open.get(id)
         if topic is None:
             closed = self._topics.get(id)
@@ -129,11 +126,10 @@ class ImageDraft:
         return topic
 
     def topic_ids(self) -> list[bytes]:
-        """Every topic there is by now."""
         return [*self._topics.keys(), *(id for id in self._open if self._topics.get(id) is None)]
 
     def remove_topic(self, id: bytes) -> str:
-        """Forget a topic; returns its name. Raises CorruptData for one that is not there."""
+        """Remove a topic and return its name. Raises CorruptData if it does not exist."""
         name = self.topic(id).name
         del self._open[id]
         self._topics.discard(id)
@@ -143,7 +139,7 @@ class ImageDraft:
         return name
 
     def freeze(self, offset: int, epoch: int, timestamp_ms: int) -> ClusterImage:
-        """The image as of `offset`, the last one whose record went in. The draft is used up."""
+        """The image as of `offset`, the last replayed record. The delta must not be used afterwards."""
         for topic in self._open.values():
             closed = topic.close()
             self._topics[closed.id] = closed

@@ -1,7 +1,7 @@
-"""Leaders by an operator's order: the preferred replica leads again, or whoever is left leads what nobody leads. Pure.
+"""ElectLeaders: preferred and unclean elections on an operator's request. Pure.
 
-An unclean election may lose records that only the others had; that is why it has to be asked for. Where no replica has
-its log directory any more, one begins empty in another directory. Who leads after a start is `brokers.py`'s.
+An unclean election can lose records, so it must be requested. If no replica has its log directory any more, one starts
+empty in another directory.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ NO_ELIGIBLE = Refusal(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "Eligible topic 
 
 
 class Election(IntEnum):
-    """Kafka's numbers."""
+    """Kafka's ElectionType."""
 
     PREFERRED = 0
     UNCLEAN = 1
 
 
 class Elected(NamedTuple):
-    """What became of one partition: a refusal, or None for a new leader."""
+    """The result for one partition; `refusal` is None if it has a new leader."""
 
     partition: int
     refusal: Refusal | None
 
 
-# Partitions by topic, as asked; None: all there are.
+# Partitions by topic; None means all.
 Wanted = Sequence[tuple[str, Sequence[int]]] | None
 ElectionResults = list[tuple[str, list[Elected]]]
 
@@ -54,7 +54,7 @@ ElectionResults = list[tuple[str, list[Elected]]]
 def decide_elections(
     image: ClusterImage, wanted: Wanted, kind: Election, settings: TopicSettings = default_settings
 ) -> Decision[ElectionResults]:
-    """Elect; every partition that was asked for is answered. Of all partitions only those that needed it are."""
+    """Elect leaders. Each named partition gets a result; for "all", only those that needed an election do."""
     records: list[Record] = []
     outcome: ElectionResults = []
     for name, indexes in _partitions(image, wanted):
@@ -73,12 +73,12 @@ def decide_elections(
 
 
 def count_unclean(image: ClusterImage, records: Iterable[Record]) -> int:
-    """How many of these records, decided over `image`, make a leader of a replica that may lack records."""
+    """How many of these records, applied to `image`, elect a replica that may lack committed records."""
     count = 0
     for record in records:
         if isinstance(record, PartitionChangeRecord) and record.leader >= 0:
             topic = image.topics_by_id.get(record.topic_id)
-            if topic is not None:  # or it is made by the same records
+            if topic is not None:  # None if the same records create it
                 before = topic.partitions[record.partition_id]
                 count += record.leader not in (*before.isr, *before.eligible)
     return count
@@ -117,7 +117,7 @@ def _elect(
 def _anew(
     image: ClusterImage, topic_id: bytes, index: int, partition: PartitionImage
 ) -> PartitionChangeRecord | Refusal:
-    """A broker that is there, but not its directory, makes the partition again, in a directory of its choice."""
+    """Recreate the partition empty on a live broker that lost its directory; the broker picks another."""
     leader = next((id for id in partition.replicas if id in image.brokers and image.brokers[id].live), None)
     if leader is None:
         return NO_ELIGIBLE

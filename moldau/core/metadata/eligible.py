@@ -1,7 +1,7 @@
-"""What eligible leader replicas (KIP-966) ask of `min.insync.replicas`: one value for the whole cluster or topic. Pure.
+"""Eligible leader replicas (ELR, KIP-966) and `min.insync.replicas`. Pure.
 
-A replica stays eligible because nothing was committed since too few were in sync. Another minimum would make that
-untrue, so they are forgotten when it changes, and no single broker may have its own.
+A replica is eligible because nothing was committed while the ISR was below the minimum. A different minimum breaks
+that, so a change clears the ELR, and no broker may have a value of its own.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ MINIMUM = "min.insync.replicas"
 
 
 def are_kept(image: ClusterImage) -> bool:
-    """Whether the cluster keeps eligible replicas."""
+    """Whether the ELR feature is enabled."""
     return image.features.get(ELIGIBLE_REPLICAS_VERSION, 0) > 0
 
 
 def before_first(image: ClusterImage, minimum: int) -> list[Record]:
-    """What goes before the feature: the cluster has a minimum, and brokers have none of their own."""
+    """The records that precede enabling ELR: set a cluster-wide minimum, and remove per-broker ones."""
     records: list[Record] = []
     if MINIMUM not in image.config(ResourceType.BROKER, CLUSTER_DEFAULT):
         records.append(_setting(CLUSTER_DEFAULT, str(minimum)))
@@ -39,7 +39,7 @@ def before_first(image: ClusterImage, minimum: int) -> list[Record]:
 
 
 def with_minimum(bootstrap: Sequence[Record], minimum: int) -> list[Record]:
-    """What a new cluster begins with: where it keeps eligible replicas, a minimum too, as with Kafka's controller."""
+    """The bootstrap records, plus a cluster-wide minimum if they enable ELR, as in Kafka."""
     kept = any(
         isinstance(record, FeatureLevelRecord) and record.name == ELIGIBLE_REPLICAS_VERSION and record.feature_level
         for record in bootstrap
@@ -48,7 +48,7 @@ def with_minimum(bootstrap: Sequence[Record], minimum: int) -> list[Record]:
 
 
 def overruled(image: ClusterImage, given: str | None) -> str | None:
-    """The minimum of the whole cluster, where this broker's settings ask for another in vain."""
+    """The cluster-wide minimum if it overrides a different static value, `given`; otherwise None."""
     if given is None or not are_kept(image):
         return None
     minimum = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MINIMUM)
@@ -60,7 +60,7 @@ def _setting(broker: str, value: str | None) -> ConfigRecord:
 
 
 def minimum_problem(image: ClusterImage, records: Iterable[Record]) -> Refusal | None:
-    """Why settings cannot be altered by these records while eligible replicas are kept."""
+    """Why these config records are not allowed while ELR is enabled, or None."""
     if not are_kept(image):
         return None
     for record in records:
@@ -76,10 +76,10 @@ def minimum_problem(image: ClusterImage, records: Iterable[Record]) -> Refusal |
 
 
 def after_change(image: ClusterImage, records: Iterable[Record]) -> list[Record]:
-    """What follows altered settings: no replica is eligible by the old minimum.
+    """The records that clear the ELR after a change of the minimum.
 
-    Those of partitions without an in-sync replica are named again. Nothing can be committed there, so they have every
-    record, and nobody else could lead. Apache Kafka's controller forgets them, and leaves an unclean election only.
+    Partitions with an empty ISR get theirs back: nothing can be committed there, so those replicas have every record,
+    and no other could lead. Apache Kafka clears them too, which leaves only an unclean election.
     """
     if not are_kept(image):
         return []

@@ -1,11 +1,10 @@
-"""Whether a silent broker has ended: its own address says so when nobody listens there any more.
+"""Detects a dead broker before its session expires, by connecting to its listener.
 
-    heartbeats stop coming, or another controller begins -> connect to the broker's listener -> refused: it is fenced
+A broker is probed when its heartbeats stop or a new controller takes over. Only "connection refused" proves that the
+process has exited, and fences it at once. After a timeout or a lost connection the session timeout applies. A broker
+that does not respond is hung: it loses its leaderships but is not fenced.
 
-Anything but a refusal (a time-out, a lost packet, a full queue) leaves the broker to its session: only a kernel whose
-process has ended refuses. A broker that connects and answers nothing hangs: it stays, but others lead meanwhile.
-
-An address that refuses while its broker lives leads to another machine from here; it counts no more after that.
+If an address refuses connections while its broker is alive, it leads to another machine, and is not probed again.
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 log = logging.getLogger("moldau.metadata")
 
 TIMEOUT_MS = 2000
-TRIES = 4  # a connection may get through to a process that is just ending, and is lost then
+TRIES = 4  # a connection to a process that is exiting may be accepted and then lost
 
 
 class Evidence:
-    """`listener`: by which brokers reach each other. `own_host`: where this node tells others that it is.
+    """Probes brokers, and calls `ended` for one whose process has exited.
 
-    `ended` hears of a broker whose process has ended.
+    `listener` is the inter-broker listener, `own_host` this node's advertised host.
     """
 
     def __init__(self, links: Links, listener: str, own_host: str, ended: Callable[[BrokerEpoch], None]) -> None:
@@ -39,17 +38,17 @@ class Evidence:
         self._own_host_is_local = _is_loopback(own_host)
         self._ended = ended
         self._refused: dict[BrokerEpoch, Address] = {}
-        self._heard_once: dict[BrokerEpoch, Address] = {}  # of these, since the refusal
+        self._heard_once: dict[BrokerEpoch, Address] = {}  # those that sent one heartbeat after the refusal
         self._misleading: set[Address] = set()
 
     def look_for(self, broker: BrokerImage) -> None:
-        """Something speaks against a broker: look whether anybody listens at its address."""
+        """Check whether a suspect broker's address still accepts connections."""
         address = self._address(broker)
         if address is not None:
             self._ask(BrokerEpoch(broker.id, broker.epoch), address, TRIES)
 
     def ask(self, broker: BrokerImage, timeout_ms: int, hangs: Callable[[BrokerEpoch], None]) -> None:
-        """A broker is late with its heartbeat: it is to answer within so many milliseconds."""
+        """Probe a broker whose heartbeat is late; call `hangs` if it does not respond in time."""
         address, epoch = self._address(broker), BrokerEpoch(broker.id, broker.epoch)
         if address is None:
             return
@@ -63,7 +62,7 @@ class Evidence:
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
 
     def _address(self, broker: BrokerImage) -> Address | None:
-        """Where a broker is reached from here, if it can be."""
+        """The broker's address, if it is usable from this node."""
         endpoint = broker.endpoints.get(self._listener) or next(iter(broker.endpoints.values()), None)
         if endpoint is None:
             return None
@@ -77,17 +76,17 @@ class Evidence:
 
     def _judge(self, broker: BrokerEpoch, address: Address, tries_left: int, outcome: Any) -> None:
         if outcome is LinkFailure.REFUSED:
-            log.warning("nobody listens at %s:%d any more: broker %d has ended", *address[:2], broker.broker_id)
+            log.warning("%s:%d refuses connections: broker %d has exited", *address[:2], broker.broker_id)
             self._refused[broker] = address
             self._ended(broker)
         elif outcome is LinkFailure.LOST and tries_left:
             self._ask(broker, address, tries_left)
 
     def lives(self, broker: BrokerEpoch) -> bool:
-        """A fenced broker sent a heartbeat: whether that says that it lives.
+        """Whether this heartbeat of a fenced broker proves that it is alive.
 
-        One that comes after its address refused may have been on its way when the process ended. A second one cannot
-        have been: then the refusal said nothing about the broker.
+        The first one after a refused connection may have been in flight when the process exited. A second one shows
+        that the probe was wrong.
         """
         address = self._refused.pop(broker, None)
         if address is not None:
@@ -97,7 +96,7 @@ class Evidence:
         if address is not None:
             self._misleading.add(address)
             log.warning(
-                "broker %d lives, though %s:%d refuses connections from here: only its heartbeats count from now on",
+                "broker %d is alive, although %s:%d refuses connections from this node: it will not be probed again",
                 broker.broker_id,
                 *address[:2],
             )

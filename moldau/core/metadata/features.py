@@ -1,6 +1,6 @@
-"""Finalized features: what the cluster's format is. Decides what a new cluster starts with, and replays. Pure.
+"""Finalized features: the levels of a new cluster, UpdateFeatures, and the replay of their records. Pure.
 
-Only what is served is finalized. A cluster that is there already keeps its levels until somebody raises them.
+Only supported features are finalized. An existing cluster keeps its levels until an operator changes them.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ SUPPORTED = {
 
 NOT_SERVED = ("share.version", "streams.version")  # Apache Kafka's other features
 
-NONE = FeatureRange(0, 0)  # what a node understands of a feature that it does not know
+NONE = FeatureRange(0, 0)  # the supported range of an unknown feature
 
-# What a new cluster begins with; the metadata's own level first, as readers need it first.
+# The levels of a new cluster. metadata.version comes first, because readers need it first.
 FINALIZED = {
     METADATA_VERSION: METADATA_LEVEL,
     GROUP_VERSION: 1,
@@ -49,9 +49,9 @@ FINALIZED = {
 
 
 def decide_bootstrap(image: ClusterImage, levels: Mapping[str, int] = {}) -> Decision[None]:
-    """The levels that a cluster without any starts with; nothing for one that has them.
+    """The feature records of a new cluster; none for an existing one.
 
-    `levels` are those that somebody chose. Raises ConfigError for one that this release cannot serve.
+    `levels` overrides the defaults. Raises ConfigError for an unsupported level.
     """
     if METADATA_VERSION in image.features:
         return Decision([], None)
@@ -67,13 +67,13 @@ def decide_bootstrap(image: ClusterImage, levels: Mapping[str, int] = {}) -> Dec
     records = [
         FeatureLevelRecord(name=name, feature_level=level)
         for name, level in chosen.items()
-        if name != KRAFT_VERSION and level > 0  # kraft.version is the quorum's own, and 0 is none
+        if name != KRAFT_VERSION and level > 0  # the quorum stores kraft.version; 0 means disabled
     ]
     return Decision(records, None)
 
 
 class Change(IntEnum):
-    """Which way a level may go; Kafka's numbers."""
+    """Kafka's FeatureUpdate.UpgradeType."""
 
     UPGRADE = 1
     SAFE_DOWNGRADE = 2
@@ -81,7 +81,7 @@ class Change(IntEnum):
 
 
 class FeatureUpdate(NamedTuple):
-    """A feature's new level, 0 for none."""
+    """A feature's new level; 0 disables it."""
 
     name: str
     level: int
@@ -89,10 +89,7 @@ class FeatureUpdate(NamedTuple):
 
 
 def decide_update(image: ClusterImage, updates: Sequence[FeatureUpdate], node_id: int) -> Decision[Refusal | None]:
-    """Give features other levels: all of them, or none where one cannot have its level. Checks and words are Kafka's.
-
-    Of several levels for one feature the last counts.
-    """
+    """Change feature levels atomically, with Kafka's checks and messages. The last update of a feature wins."""
     records: list[Any] = []
     for update in {each.name: each for each in updates}.values():
         name, level, _ = update
@@ -126,7 +123,7 @@ def _update_problem(image: ClusterImage, update: FeatureUpdate, node_id: int) ->
         if not lowest <= level <= highest:
             known = f"only supports versions {lowest}-{highest}" if highest else "does not support this feature."
             return f"{who} {known}"
-    if name == KRAFT_VERSION:  # that of the quorum's own records: no feature of the metadata
+    if name == KRAFT_VERSION:  # stored in the quorum's control records, not in the image
         return "Can't downgrade the version of this feature." if level < KRAFT_LEVEL else None
     now = image.features.get(name, 0)
     if level < now and change == Change.UPGRADE:
@@ -138,7 +135,7 @@ def _update_problem(image: ClusterImage, update: FeatureUpdate, node_id: int) ->
 
 
 def _other_nodes(image: ClusterImage, node_id: int) -> Iterator[tuple[str, Mapping[str, FeatureRange]]]:
-    """Every registered node, also one that does not run now, and the levels that it understands."""
+    """Every registered node, running or not, with its supported levels."""
     for broker in image.brokers.values():
         yield f"Broker {broker.id}", broker.features
     for controller in registered_controllers(image):
@@ -150,21 +147,21 @@ def _other_nodes(image: ClusterImage, node_id: int) -> Iterator[tuple[str, Mappi
 
 
 def unserved(levels: Mapping[str, int]) -> dict[str, int]:
-    """Features whose level this release does not serve, with the highest one that it does."""
+    """The features whose level this release does not support, each with the highest level that it does."""
     ranges = {name: SUPPORTED.get(name, NONE) for name in sorted(levels)}
     return {name: high for name, (low, high) in ranges.items() if not low <= levels[name] <= high}
 
 
 def hint_to_join(image: ClusterImage) -> str:
-    """What lets a broker of this release into a cluster whose levels it does not serve; empty where that is not why."""
+    """A message suffix that says how to downgrade unsupported features; empty if there are none."""
     wanted = [f"--feature {name}={level}" for name, level in unserved(image.features).items()]
     if not wanted:
         return ""
-    return f" (the cluster has features that this release does not serve: moldau cluster downgrade {' '.join(wanted)})"
+    return f" (this release does not support the cluster's features: moldau cluster downgrade {' '.join(wanted)})"
 
 
 def format_problem(image: ClusterImage) -> str | None:
-    """Why this release cannot carry on a cluster's metadata; None if it can."""
+    """Why this release cannot use the cluster's metadata.version, or None."""
     level = image.features.get(METADATA_VERSION, METADATA_LEVEL)
     if level == METADATA_LEVEL:
         return None
@@ -177,9 +174,9 @@ def format_problem(image: ClusterImage) -> str | None:
 
 
 def raised(bootstrap: Sequence[Any]) -> list[Any]:
-    """What a cluster without metadata is to begin with, where somebody formatted it for an older release of Kafka's.
+    """The bootstrap records with an older metadata.version raised to ours, which is safe: the log is still empty.
 
-    Nothing is written in that format yet, so it begins with ours. Raises CorruptData for a newer one.
+    Raises CorruptData for a newer version.
     """
     found: list[Any] = []
     for record in bootstrap:
@@ -202,6 +199,6 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {FeatureLevelRecord: _re
 
 
 def dump(image: ClusterImage) -> Iterator[FeatureLevelRecord]:
-    """Records that make the image's features again; the metadata's own level first, as readers need it first."""
+    """The snapshot records of the features. metadata.version comes first, because readers need it first."""
     for name in sorted(image.features, key=lambda name: (name != METADATA_VERSION, name)):
         yield FeatureLevelRecord(name=name, feature_level=image.features[name])

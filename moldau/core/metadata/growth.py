@@ -1,7 +1,4 @@
-"""How a topic gets more partitions: CreatePartitions' rules in Kafka's words. Pure.
-
-The partitions that are there stay as they are; a topic never shrinks.
-"""
+"""CreatePartitions, with Kafka's checks and messages. Existing partitions never change. Pure."""
 
 from __future__ import annotations
 
@@ -17,27 +14,27 @@ from moldau.core.metadata.image import ClusterImage, ResourceType, TopicImage
 from moldau.core.metadata.topics import OPERATIONS_MAX
 
 CONDITIONAL = (
-    "The topic has moldau.append.condition=key-version: with more partitions its keys would belong elsewhere. "
-    "Make a new topic, and copy the records."
+    "The topic has moldau.append.condition=key-version: with more partitions its keys would map differently. "
+    "Create a new topic and copy the records."
 )
 
 
 class Growth(NamedTuple):
-    """A topic, how many partitions it shall have, and the replicas of each new one where the client chose them."""
+    """A topic, its new partition count, and optionally the replicas of each new partition."""
 
     name: str
     partitions: int
     assignments: Sequence[Sequence[int]] | None = None
 
 
-# By topic name, in the order asked; None: it will have them.
+# By topic name, in request order; None means success.
 Outcomes = dict[str, Refusal | None]
 
 
 def decide_growth(
     image: ClusterImage, growths: Sequence[Growth], random: RandomBytes, admit: Admit = unlimited
 ) -> Decision[Outcomes]:
-    """More partitions; each name is answered once. A refused one does not stop the others."""
+    """Add partitions, with one result per name. A rejected topic does not affect the others."""
     counts: dict[str, int] = {}
     for growth in growths:
         counts[growth.name] = counts.get(growth.name, 0) + 1

@@ -1,9 +1,9 @@
-"""What a broker may be: fenced, live, or on its way out; decided from its heartbeats, and their absence. Pure.
+"""The controller's state machine for a broker, driven by heartbeats. Pure.
 
-    fenced --caught up, wants to serve--> live --wants to stop, leads something--> leaving --leads nothing, and every
-    live broker knows--> told to stop
+FENCED becomes LIVE once the broker has caught up and wants to serve. A controlled shutdown is LEAVING until the broker
+leads nothing and every live broker knows that, then GONE.
 
-A fenced broker leads nothing and is in sync with nothing, unless nobody else may take its place.
+A fenced broker leads nothing, and stays in an ISR only if no other replica can take its place.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ LEAVING = 1
 
 
 class State(Enum):
-    """What a broker is, or is to be next. GONE: it may end its process."""
+    """LEAVING: in controlled shutdown. GONE: its process may exit."""
 
     FENCED = "fenced"
     LIVE = "live"
@@ -36,9 +36,10 @@ class State(Enum):
 
 
 class Standing(NamedTuple):
-    """How far the others are: `lowest_offset` of the live brokers' metadata, None where there is none.
+    """The metadata offsets that decide when a controlled shutdown is complete.
 
-    `last_offset`: of the newest metadata. The log may end with records of the quorum, which are none.
+    `lowest_offset`: the lowest among live brokers, None if there is none. `last_offset`: of the latest metadata record;
+    only control records can follow it.
     """
 
     lowest_offset: int | None
@@ -46,7 +47,7 @@ class Standing(NamedTuple):
 
 
 def epoch_problem(image: ClusterImage, broker_id: int, epoch: int) -> Refusal | None:
-    """Why a broker's request does not count: it is not registered, or another start of it is."""
+    """Reject the request of a broker that is unregistered, or registered with another epoch."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return Refusal(ErrorCode.STALE_BROKER_EPOCH, f"No broker registration found for broker id {broker_id}")
@@ -57,14 +58,14 @@ def epoch_problem(image: ClusterImage, broker_id: int, epoch: int) -> Refusal | 
 
 
 def state_of(broker: BrokerImage) -> State:
-    """What a broker is by its registration."""
+    """The broker's state according to its registration."""
     if broker.fenced:
         return State.FENCED
     return State.LEAVING if broker.in_controlled_shutdown else State.LIVE
 
 
 def next_state(image: ClusterImage, request: BrokerHeartbeatRequest, session: Session, standing: Standing) -> State:
-    """What a broker is to be after a heartbeat."""
+    """The broker's state after this heartbeat."""
     broker = image.brokers[request.broker_id]
     state = state_of(broker)
     if state is State.FENCED:
@@ -86,9 +87,9 @@ def next_state(image: ClusterImage, request: BrokerHeartbeatRequest, session: Se
 
 
 class Transition(NamedTuple):
-    """What makes a broker something else: a change of its registration before or behind those of its partitions.
+    """The records of a state change: registration changes before and after the partition changes.
 
-    `partitions` may be asked again over a later image: what it yields is what is still to be done.
+    `partitions` can be called again with a later image, and then yields what remains to be done.
     """
 
     first: list[Record]
@@ -97,7 +98,7 @@ class Transition(NamedTuple):
 
 
 def transition(broker: BrokerImage, state: State, settings: TopicSettings) -> Transition:
-    """The way from what a broker is to `state`, which is something else."""
+    """The transition from the broker's current state to a different one."""
 
     def given_up(image: ClusterImage) -> Iterator[Record]:
         return leadership.give_up(image, broker.id, settings)
@@ -115,7 +116,7 @@ def transition(broker: BrokerImage, state: State, settings: TopicSettings) -> Tr
 def directory_records(
     image: ClusterImage, request: BrokerHeartbeatRequest, settings: TopicSettings
 ) -> Iterator[Record]:
-    """What a heartbeat says of log directories: those that failed, and those that take nothing new."""
+    """The records for the offline and cordoned log directories that a heartbeat reports."""
     broker = image.brokers[request.broker_id]
     failed = set(request.offline_log_dirs) & set(broker.directories)
     if failed:

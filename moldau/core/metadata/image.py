@@ -1,7 +1,6 @@
-"""The cluster as it is at one offset of `__cluster_metadata`: immutable, shared, compared by `is`.
+"""The cluster's metadata at one offset of `__cluster_metadata`: immutable, shared, compared with `is`.
 
-Every change makes a new `ClusterImage` that shares what did not change with the old one (`draft.py`
-makes them). Nothing here decides, reads a log or knows a record type.
+Each change creates a new `MetadataImage` that shares the unchanged parts with the old one.
 """
 
 from __future__ import annotations
@@ -16,14 +15,14 @@ from moldau.security.acl import AclBinding
 
 NO_LEADER = -1
 
-# Directory ids with a meaning of their own (KIP-858; Kafka's `DirectoryId`): of a replica whose directory was
-# chosen before records had room for it, and of one that has none yet.
+# Reserved directory ids (KIP-858, Kafka's `DirectoryId`): for a replica that predates directory ids, and for one that
+# has no directory yet.
 MIGRATING_DIRECTORY = bytes(16)
 UNASSIGNED_DIRECTORY = bytes(15) + b"\x01"
 
 
 class ResourceType(IntEnum):
-    """What a configuration belongs to; Kafka's numbers."""
+    """Kafka's ConfigResource.Type."""
 
     TOPIC = 2
     BROKER = 4
@@ -32,14 +31,14 @@ class ResourceType(IntEnum):
     GROUP = 32
 
 
-# A whole cluster's broker settings hang on the broker resource with this name.
+# The broker resource with this name holds the cluster-wide defaults.
 CLUSTER_DEFAULT = ""
 
 ConfigResource = tuple[int, str]
 
 NO_SETTINGS: Mapping[str, str] = {}
 
-# (type, name) of whom a quota is for; the name None stands for every name of that type.
+# A set of (entity type, name); the name None is the default entity of that type.
 QuotaEntity = frozenset[tuple[str, str | None]]
 
 
@@ -68,7 +67,7 @@ class TopicImage(NamedTuple):
 
 
 class EndpointImage(NamedTuple):
-    """Where a broker or controller listens, under a listener's name. `security_protocol` is Kafka's number."""
+    """A listener of a broker or controller. `security_protocol` is Kafka's numeric id."""
 
     name: str
     host: str
@@ -77,7 +76,7 @@ class EndpointImage(NamedTuple):
 
 
 class FeatureRange(NamedTuple):
-    """The levels of one feature that a node understands."""
+    """The levels of one feature that a node supports."""
 
     lowest: int
     highest: int
@@ -105,18 +104,17 @@ class BrokerImage:
 
     @property
     def takes_new(self) -> bool:
-        """Whether some directory of it may get new partitions. One that tells no directories has at least one."""
+        """Whether it has a directory that is not cordoned. A broker that lists no directories has one."""
         return not self.cordoned or not set(self.directories) <= set(self.cordoned)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterImage:
-    """Everything the metadata log said up to and including `offset` (-1: nothing yet).
+    """The metadata up to and including `offset` (-1: empty).
 
-    `configs` holds what was set, by (`ResourceType`, resource name); a resource without settings is absent.
-    `similar_names` maps a topic name with every '.' written '_' to the names behind it, for topics that have
-    either letter. `acls` are by the id that only the log knows. `kept` holds records of features that this release
-    does not serve, so that a snapshot gives them back (`kept.py`).
+    `configs` is keyed by (`ResourceType`, name), and omits resources without configs. `similar_names` maps a name with
+    '.' replaced by '_' to the topics that collide on it. `acls` is keyed by record id. `kept` holds the records that
+    are stored verbatim: SCRAM credentials, delegation tokens, controllers and shadow topic configs.
     """
 
     cluster_id: str = ""
@@ -142,7 +140,7 @@ class ClusterImage:
         return found.partitions[index]
 
     def config(self, resource_type: int, name: str) -> Mapping[str, str]:
-        """What was set on a resource; empty for one that nothing was set on."""
+        """The configs that are set on a resource, possibly none."""
         return self.configs.get((resource_type, name), NO_SETTINGS)
 
     def live_brokers(self) -> list[BrokerImage]:

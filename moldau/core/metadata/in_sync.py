@@ -1,7 +1,7 @@
-"""In-sync replicas as the leaders of partitions report them (AlterPartition). Pure.
+"""AlterPartition: ISR changes that partition leaders request. Pure.
 
-Only the leader of the partition's present epochs is heard, and only live brokers in the epoch that it saw come in.
-The checks, their order and errors are those of Apache Kafka's controller.
+A request must come from the leader, with the current epochs. Every ISR member must be live, in the broker epoch that
+the leader saw. The checks, their order and the errors are Kafka's.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ ANY_EPOCH = -1
 def decide_in_sync(
     image: ClusterImage, request: AlterPartitionRequest, version: int, settings: TopicSettings
 ) -> Decision[list[TopicData]]:
-    """Change the in-sync replicas of partitions that the asking broker leads; each is answered."""
+    """Change the ISRs of partitions that the requesting broker leads, with one result each."""
     records: list[Record] = []
     answers: list[TopicData] = []
     seen: set[tuple[bytes, int]] = set()
@@ -93,7 +93,7 @@ def _alter(
 def _problem(
     image: ClusterImage, state: PartitionImage, asked: AlteredPartition, wanted: Sequence[BrokerState], broker_id: int
 ) -> ErrorCode | None:
-    # Who knows of newer epochs than this controller has a newer controller to ask.
+    # A leader that knows newer epochs shows that this controller is out of date.
     if asked.leader_epoch > state.leader_epoch or asked.partition_epoch > state.partition_epoch:
         return ErrorCode.NOT_CONTROLLER
     if asked.leader_epoch < state.leader_epoch:

@@ -1,8 +1,4 @@
-"""Records of features that this release does not serve: kept as they are, so that no snapshot loses them.
-
-A directory that came from Apache Kafka may hold credentials, tokens and controllers. They are
-replayed by their keys only and come out of a snapshot again unchanged. Pure.
-"""
+"""Records that the image stores verbatim, by key: SCRAM credentials, delegation tokens, controllers. Pure."""
 
 from __future__ import annotations
 
@@ -44,7 +40,7 @@ def _drop(draft: ImageDraft, record: Any) -> None:
 
 
 def _ignore(draft: ImageDraft, record: Any) -> None:
-    """Says nothing that lasts."""
+    """For records that change no state."""
 
 
 REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
@@ -56,11 +52,11 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 
 
 def registered_controllers(image: ClusterImage) -> list[RegisterControllerRecord]:
-    """The controllers that introduced themselves, with a vote or without, by their ids."""
+    """The registered controllers, voters or not, sorted by id."""
     found = [record for record in image.kept.values() if isinstance(record, RegisterControllerRecord)]
     return sorted(found, key=lambda each: each.controller_id)
 
 
 def dump(image: ClusterImage) -> Iterator[Any]:
-    """The kept records."""
+    """The snapshot records."""
     yield from image.kept.values()

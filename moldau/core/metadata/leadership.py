@@ -1,7 +1,4 @@
-"""Who leads after a broker left or came: the partitions that it concerns, each changed by the one set of rules. Pure.
-
-What is decided for each partition is `partition_change.py`'s; that brokers come and go is `heartbeats.py`'s.
-"""
+"""Leader and ISR changes across all partitions: when a broker leaves or returns, and in periodic elections. Pure."""
 
 from __future__ import annotations
 
@@ -13,12 +10,12 @@ from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
 from moldau.core.metadata.partition_change import Candidates, Choice, Rules, Target, TopicSettings, change, rules_of
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 
-# Partition changes of one append: a batch stays far below every size limit, and the loop is not held for long.
+# Partition changes per append: far below every batch size limit, and short enough not to block the loop.
 CHUNK = 2000
 
 
 def in_chunks(records: Iterable[Record]) -> Iterator[Decision[None]]:
-    """Records that may take effect one after the other, as appends of a bounded size."""
+    """Split records that need not be atomic into appends of bounded size."""
     chunk: list[Record] = []
     for record in records:
         chunk.append(record)
@@ -37,11 +34,10 @@ def give_up(
     lost: bool = False,
     directories: Collection[bytes] | None = None,
 ) -> Iterator[PartitionChangeRecord]:
-    """Take a broker from all in-sync replicas and have others lead what it led.
+    """Remove a broker from all ISRs, and elect other leaders for its partitions.
 
-    The last in-sync replica stays where no other may lead, without leading, unless the cluster keeps eligible replicas
-    apart. `lost`: its logs may have become shorter, so that it is not eligible either. `directories`: only what the
-    broker has in these.
+    Without ELR, the last ISR member stays in the ISR but stops leading. `lost`: the broker's logs may have become
+    shorter, so it is not eligible either. `directories`: limit the change to replicas in these.
     """
     candidates = Candidates(image, without=broker_id)
 
@@ -58,9 +54,9 @@ def give_up(
 
 
 def relieve(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
-    """Have others lead what a broker leads that hangs. It may live: what only it has it keeps.
+    """Move leadership away from a hung broker, except where no other replica can lead: it may still be alive.
 
-    It is not in sync for now, unless too few would be: it would hold up every acknowledgement.
+    It also leaves those ISRs, where it would delay every acknowledgement, unless they would fall below the minimum.
     """
     candidates = Candidates(image, without=broker_id)
     for topic in image.topics_by_id.values():
@@ -76,7 +72,7 @@ def relieve(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Ite
 
 
 def take_up(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
-    """Have a broker lead what nobody leads and it may. It counts as live already."""
+    """Elect leaders for the leaderless partitions of a broker that is being unfenced."""
     candidates = Candidates(image, also=broker_id)
 
     def leaderless(partition: PartitionImage) -> bool:
@@ -86,7 +82,7 @@ def take_up(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Ite
 
 
 def elect_preferred(image: ClusterImage, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
-    """Have partitions led by their first replicas again, wherever these are in sync."""
+    """Elect the preferred replica wherever it is in sync."""
 
     def elsewhere(partition: PartitionImage) -> bool:
         return partition.leader != partition.replicas[0] and partition.replicas[0] in partition.isr
@@ -95,7 +91,7 @@ def elect_preferred(image: ClusterImage, settings: TopicSettings) -> Iterator[Pa
 
 
 def elect_uncleanly(image: ClusterImage, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
-    """Have anybody lead what nobody leads, in topics whose settings allow the loss of records."""
+    """Elect leaders for leaderless partitions, uncleanly where the topic allows it."""
 
     def leaderless(partition: PartitionImage) -> bool:
         return partition.leader == NO_LEADER
@@ -118,7 +114,7 @@ def is_imbalanced(image: ClusterImage) -> bool:
 
 
 def holds_up_others(image: ClusterImage, broker_id: int) -> bool:
-    """Whether a broker is in sync somewhere beside others: they could lead in its place, or need not wait for it."""
+    """Whether a broker shares some ISR with other replicas, which could go on without it."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
     return any(broker_id in partition.isr and len(partition.isr) > 1 for partition in partitions)
 

@@ -1,7 +1,6 @@
-"""Replay: records into a draft, by their type; and whole stored batches into an image.
+"""Replays metadata records and stored batches into an image, and dumps an image as snapshot records.
 
-Metadata transactions (KIP-868) are held back to their end here: what lies between begin and end takes effect
-together or, after an abort, never. This release writes no transactions, Apache Kafka does.
+Metadata transactions (KIP-868) are buffered until they end, and dropped if aborted. Only Apache Kafka writes them.
 """
 
 from __future__ import annotations
@@ -24,24 +23,21 @@ _REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 
 
 def replay(draft: ImageDraft, record: Record) -> None:
-    """Let one record change the draft: the only way anything does. Raises CorruptData for one that cannot."""
+    """Apply one record; nothing else changes a delta. Raises CorruptData for an invalid record."""
     handler = _REPLAY.get(type(record))
     if handler is None:
-        raise CorruptData(f"metadata holds a {type(record).__name__} where none can be")
+        raise CorruptData(f"metadata holds an unexpected {type(record).__name__}")
     handler(draft, record)
 
 
 def dump(image: ClusterImage) -> Iterator[Record]:
-    """Records that make the image again, in an order in which they can be replayed."""
+    """The snapshot records of an image, in replay order."""
     for area in _AREAS:
         yield from area.dump(image)
 
 
 class Loader:
-    """Stored batches into one image, at the cost of one draft.
-
-    `transaction` is what the loader before this one held back.
-    """
+    """Replays many batches into one new image. `transaction` is the previous loader's open transaction."""
 
     def __init__(self, base: ClusterImage, transaction: list[Record] | None = None) -> None:
         self._draft = ImageDraft(base)
@@ -51,7 +47,7 @@ class Loader:
         self._transaction = transaction
 
     def replay(self, records: Iterable[Record], offset: int, epoch: int, timestamp_ms: int) -> None:
-        """Take in a batch whose last offset is `offset`. Raises CorruptData."""
+        """Replay a batch whose last offset is `offset`. Raises CorruptData."""
         for record in records:
             self._take(record)
         self._offset = offset
@@ -59,17 +55,17 @@ class Loader:
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
 
     def image(self) -> ClusterImage:
-        """The image as of the last batch. The loader is used up. A transaction left open is not in it."""
+        """The image as of the last batch, without an open transaction. The loader must not be used afterwards."""
         return self._draft.freeze(self._offset, self._epoch, self._timestamp_ms)
 
     @property
     def transaction(self) -> list[Record] | None:
-        """What is held back of a transaction that was begun and not ended."""
+        """The buffered records of the open transaction, if any."""
         return self._transaction
 
     @property
     def in_transaction(self) -> bool:
-        """Whether a transaction was begun and not ended: whoever writes next must abort it first."""
+        """Whether a transaction is open. The next writer must abort it first."""
         return self._transaction is not None
 
     def _take(self, record: Record) -> None:

@@ -1,7 +1,7 @@
-"""What brokers and controllers ask of the active controller, and what it does about brokers by itself.
+"""The active controller's handling of brokers: registration, heartbeats, fencing and periodic elections.
 
-Requests are Kafka's messages, whether they come over the network or from this process. Each is decided by a pure area
-(`registering.py`, `heartbeats.py`, `in_sync.py`, ...) and answered when that is committed.
+Requests are Kafka's messages, from the network or from this process. Each is decided by a pure function, and its
+response is sent after the commit.
 """
 
 from __future__ import annotations
@@ -41,16 +41,14 @@ from moldau.core.protocol.messages.controller_registration import (
 
 log = logging.getLogger("moldau.metadata")
 
-ANSWER_PART = 4  # of the time that a broker may be silent is for its answer
-SLICE = 100  # partitions that change at once: some milliseconds
-REPLACED_KEPT = 1000  # broker processes that others took the place of
+ANSWER_PART = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
+SLICE = 100  # partition changes per loop iteration: a few milliseconds
+REPLACED_KEPT = 1000  # how many replaced incarnation ids are remembered
 RESTART_REBALANCE_MS = 5000  # between preferred elections after a full restart
-ELECTIONS_MAX = 1000  # that the controller holds at once by itself; the rest follows with the next tick
+ELECTIONS_MAX = 1000  # automatic elections per tick
 
 
 class Membership:
-    """The brokers of the cluster, as the active controller keeps them."""
-
     def __init__(self, writer: MetadataWriter, config: ControllerConfig, settings: TopicSettings, clock: Clock) -> None:
         self._writer = writer
         self._config = config
@@ -59,13 +57,14 @@ class Membership:
         self._sessions = Sessions(config.session_timeout_ms)
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
-        self._found = ClusterImage()  # when this controller became the active one
-        self._heard: set[BrokerEpoch] = set()  # since then; of each broker the epoch in `_found` and the newest
-        self.evidence: Evidence | None = None  # where there are other nodes
-        self.own_id = -1  # this node, which lives
-        self.defer: Callable[[Callable[[], None]], object] = _at_once  # to the loop's next turn
+        self._found = ClusterImage()  # the image when this controller became active
+        # sent a heartbeat since; per broker, the epoch in `_found` and the newest
+        self._heard: set[BrokerEpoch] = set()
+        self.evidence: Evidence | None = None  # set if there are other nodes
+        self.own_id = -1  # this node, which is known to be alive
+        self.defer: Callable[[Callable[[], None]], object] = _at_once  # to the next loop iteration
         self._becoming: set[BrokerEpoch] = set()
-        self._ended: set[BrokerEpoch] = set()  # of these, whose process has ended meanwhile
+        self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
         self._replaced: deque[bytes] = deque(maxlen=REPLACED_KEPT)  # incarnation ids
         writer.on_lead = self._lead
         writer.on_taken_back = self._look_again
@@ -75,14 +74,14 @@ class Membership:
         self._sessions.begin_all(self._writer.latest, now_ms)
         self._found, self._heard = self._writer.latest, set()
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
-        self._unclean_due_ms = now_ms  # the last controller may have ended between a broker's return and its elections
-        self._ask_silent_ones(now_ms + 1)  # everybody: this controller has heard nobody yet
+        self._unclean_due_ms = now_ms  # the previous controller may have failed before holding an election
+        self._ask_silent_ones(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
 
     def _look_again(self) -> None:
         self._sessions.begin_missing(self._writer.latest, self._clock.monotonic_ms())
 
     def connection_lost(self, broker: BrokerEpoch) -> None:
-        """The connection by which a broker sent heartbeats has closed."""
+        """Probe a broker whose heartbeat connection has closed."""
         found = self._writer.latest.brokers.get(broker.broker_id)
         if self._writer.active and found is not None and found.epoch == broker.epoch:
             self._suspect(found)
@@ -91,10 +90,10 @@ class Membership:
         if self.evidence is not None and not broker.fenced and broker.id != self.own_id:
             self.evidence.look_for(broker)
 
-    # --- what it is asked ------------------------------------------------------------------------------------------
+    # --- requests --------------------------------------------------------------------------------------------------
 
     def register_broker(self, request: BrokerRegistrationRequest) -> Pending[BrokerRegistrationResponse]:
-        """A broker process begins; it is fenced until its heartbeats say that it has the metadata."""
+        """Register a broker process. It stays fenced until its heartbeats show that it has caught up."""
         answer: Pending[BrokerRegistrationResponse] = Pending()
         image = self._writer.latest
         known = image.brokers.get(request.broker_id)
@@ -108,7 +107,7 @@ class Membership:
 
         def registered(refused: Refusal | None) -> None:
             epoch = -1
-            if refused is None:  # another one may have registered the same directories meanwhile
+            if refused is None:  # another broker may have registered the same directories meanwhile
                 refused = registering.registration_problem(self._writer.latest, request, heard=False)
             if refused is None:
                 record = registering.registration_record(self._writer.latest, request, self._writer.quorum.end_offset)
@@ -132,7 +131,7 @@ class Membership:
             registered(refused)
         else:
             if before in self._becoming and known is not None and known.incarnation_id != request.incarnation_id:
-                self._ended.add(before)  # else it would take up what this one gives up, for ever
+                self._ended.add(before)  # otherwise the two would keep undoing each other's partition changes
             settings, takeover = self._settings, registering.Takeover(self._found, self._heard)
             self._in_slices(
                 lambda latest: registering.records_for_broker(latest, request, settings, takeover), registered
@@ -140,7 +139,7 @@ class Membership:
         return answer
 
     def heartbeat(self, request: BrokerHeartbeatRequest) -> Pending[BrokerHeartbeatResponse]:
-        """A broker lives, and says what it wants to be; the answer is what it is."""
+        """Renew a broker's session and move it to its next state."""
         answer: Pending[BrokerHeartbeatResponse] = Pending()
         writer, broker = self._writer, BrokerEpoch(request.broker_id, request.broker_epoch)
         refused = None if writer.active else NOT_ACTIVE
@@ -149,7 +148,7 @@ class Membership:
             answer.complete(BrokerHeartbeatResponse(error_code=refused.code))
             return answer
         fenced = writer.latest.brokers[request.broker_id].fenced
-        # Who tells of a broker's end wants it fenced: that is no sign of life.
+        # A heartbeat with want_fence may be another process reporting this broker's exit, so it is no sign of life.
         if fenced and not request.want_fence and self.evidence is not None and not self.evidence.lives(broker):
             answer.complete(BrokerHeartbeatResponse(is_fenced=True))
             return answer
@@ -158,7 +157,7 @@ class Membership:
         state = heartbeats.next_state(writer.latest, request, session, standing)
         if fenced and state is State.LIVE:
             self._notice_full_restart()
-        if not request.want_fence:  # a broker's next process sends those too, in the name of the old one
+        if not request.want_fence:  # a restarted broker also sends those for its previous epoch
             self._heard.add(broker)
         response = BrokerHeartbeatResponse(
             is_caught_up=request.current_metadata_offset >= request.broker_epoch,
@@ -182,7 +181,7 @@ class Membership:
         return answer
 
     def _notice_full_restart(self) -> None:
-        """The first broker that returns may get every partition: the others must not wait minutes for their share."""
+        """After a full restart the first broker may get every leadership, so rebalance in seconds, not minutes."""
         image = self._writer.latest
         serving = any(BrokerEpoch(each.id, each.epoch) in self._heard for each in image.live_brokers())
         if not serving and leadership.is_imbalanced(image):
@@ -191,7 +190,7 @@ class Membership:
             self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
 
     def alter_partition(self, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
-        """A leader changes the in-sync replicas of its partitions."""
+        """Change the ISRs of a leader's partitions."""
         answer: Pending[AlterPartitionResponse] = Pending()
         refused = self._problem(request.broker_id, request.broker_epoch)
         topics: list[TopicData] = []
@@ -207,7 +206,7 @@ class Membership:
         return answer
 
     def allocate_producer_ids(self, request: AllocateProducerIdsRequest) -> Pending[AllocateProducerIdsResponse]:
-        """A broker gets a block of producer ids."""
+        """Give a broker a block of producer ids."""
         answer: Pending[AllocateProducerIdsResponse] = Pending()
         if not self._writer.active:
             answer.complete(AllocateProducerIdsResponse(error_code=NOT_ACTIVE.code))
@@ -224,7 +223,7 @@ class Membership:
         return answer
 
     def assign_replicas(self, request: AssignReplicasToDirsRequest) -> Pending[AssignReplicasToDirsResponse]:
-        """A broker says in which log directories its replicas are."""
+        """Record the log directories of a broker's replicas."""
         answer: Pending[AssignReplicasToDirsResponse] = Pending()
         refused = self._problem(request.broker_id, request.broker_epoch)
         placed: list[DirectoryData] = []
@@ -240,7 +239,6 @@ class Membership:
         return answer
 
     def register_controller(self, request: ControllerRegistrationRequest) -> Pending[ControllerRegistrationResponse]:
-        """A controller process begins."""
         answer: Pending[ControllerRegistrationResponse] = Pending()
 
         def decided(outcome: Refusal | bool) -> None:
@@ -254,24 +252,24 @@ class Membership:
         return heartbeats.epoch_problem(self._writer.latest, broker_id, epoch) if self._writer.active else NOT_ACTIVE
 
     def _answer(self, refused: Refusal | None, answer: Callable[[], None], refuse: Callable[[ErrorCode], None]) -> None:
-        """Refuse now, or answer when all that was appended is committed."""
+        """Reject at once, or respond when everything appended so far is committed."""
         if refused is not None:
             refuse(refused.code)
         else:
             self._writer.wait(answer, lambda late: refuse(late.code))
 
-    # --- what it does by itself ------------------------------------------------------------------------------------
+    # --- fencing and periodic elections ----------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Fence who was not heard of, and hold the elections that are due. To be called several times a second."""
+        """Fence brokers with expired sessions, and hold the elections that are due. Call it several times a second."""
         if not self._writer.active:
             return
         now_ms = self._clock.monotonic_ms()
         for broker in self._sessions.expired(now_ms):
             if broker.broker_id == self.own_id:
-                continue  # a broker that is alone with its controller sends no heartbeats, and lives as this one does
+                continue  # the broker of a single node sends no heartbeats
             found = self._writer.latest.brokers.get(broker.broker_id)
-            if found is not None and found.epoch == broker.epoch and not found.fenced:  # who stopped in order is
+            if found is not None and found.epoch == broker.epoch and not found.fenced:  # a clean shutdown fenced it
                 log.warning(
                     "broker %d sent no heartbeat for %d ms: fencing it", broker.broker_id, self._sessions.timeout_ms
                 )
@@ -290,7 +288,7 @@ class Membership:
             self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms
 
     def _ask_silent_ones(self, since_ms: int) -> None:
-        """Whoever sent no heartbeat since then is to answer now."""
+        """Probe the brokers that have sent no heartbeat since `since_ms`."""
         if self.evidence is None:
             return
         answer_ms = self._config.silence_max_ms // ANSWER_PART or TIMEOUT_MS
@@ -300,15 +298,15 @@ class Membership:
                 self.evidence.ask(found, answer_ms, self._relieve)
 
     def _relieve(self, broker: BrokerEpoch) -> None:
-        """A broker hangs. Unless it was heard meanwhile, others lead its partitions until it is itself again."""
+        """Move leadership away from a hung broker, unless it has sent a heartbeat since the probe."""
         image = self._writer.latest
         hangs = self._config.silence_max_ms > 0 and self._sessions.doubted(broker)
         if self._writer.active and hangs and heartbeats.epoch_problem(image, *broker) is None:
-            log.warning("broker %d hangs: others lead its partitions", broker.broker_id)
+            log.warning("broker %d does not respond: moving its leaderships to other brokers", broker.broker_id)
             self._writer.append_all(leadership.in_chunks(leadership.relieve(image, broker.broker_id, self._settings)))
 
     def fence(self, broker: BrokerEpoch) -> None:
-        """That start of a broker has ended: others lead its partitions."""
+        """Fence this epoch of a broker, and elect other leaders for its partitions."""
 
         def done(refused: Refusal | None) -> None:
             if refused is not None:
@@ -322,7 +320,7 @@ class Membership:
             self._become(broker, State.FENCED, done)
 
     def _become(self, broker: BrokerEpoch, state: State, then: Callable[[Refusal | None], None]) -> None:
-        """Make a broker what it is to be, unless it is that, or becomes something else just now."""
+        """Move a broker to `state`, unless it is in that state or another transition is running."""
         found = self._writer.latest.brokers[broker.broker_id]
         before = heartbeats.state_of(found)
         if before is state or broker in self._becoming:
@@ -354,9 +352,9 @@ class Membership:
     def _in_slices(
         self, wanted: Callable[[ClusterImage], Iterator[Record]], then: Callable[[Refusal | None], None]
     ) -> None:
-        """Change many partitions, some in each turn of the loop: heartbeats and votes come in between.
+        """Append partition changes a slice per loop iteration, so that heartbeats and votes are not delayed.
 
-        `wanted` says what is still to be done by the newest metadata.
+        `wanted` yields the changes that remain for a given image.
         """
         records = list(islice(wanted(self._writer.latest), SLICE))
         refused = self._writer.append(records) if records else None
@@ -366,7 +364,7 @@ class Membership:
             self.defer(lambda: self._in_slices(wanted, then))
 
     def _elect(self, elections: Iterator[Record]) -> bool:
-        """Hold elections; False where there may be more than were held."""
+        """Append up to ELECTIONS_MAX elections; False if more may remain."""
         records = list(islice(elections, ELECTIONS_MAX))
         refused = self._writer.append(records) if records else None
         return refused is not None or len(records) < ELECTIONS_MAX

@@ -1,4 +1,4 @@
-"""Which names a topic may have, and which names are too alike. Pure."""
+"""Topic names: internal topics, validation and collisions. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _LEGAL = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
 
 def topic_name_problem(name: str) -> str | None:
-    """What is wrong with a topic's name, in Kafka's words; None for a good one."""
+    """Why a topic name is invalid, with Kafka's messages, or None."""
     if not name:
         return "Topic name is invalid: the empty string is not allowed"
     if name in (".", ".."):
@@ -33,9 +33,9 @@ def topic_name_problem(name: str) -> str | None:
 
 
 def similar_form(name: str) -> str | None:
-    """What two names share that are too alike: metrics write '.' as '_', so 'a.b' and 'a_b' would mix.
+    """The key on which names collide: metrics write '.' as '_', so 'a.b' collides with 'a_b'.
 
-    None for a name with neither letter: nothing can be too much like it.
+    None for a name with neither character.
     """
     if "." not in name and "_" not in name:
         return None

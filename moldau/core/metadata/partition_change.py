@@ -1,8 +1,7 @@
-"""How one partition changes: its leader, its in-sync replicas, those that may still lead (KIP-966), a reassignment that
-is complete. Everything that changes a partition decides by `change`, so that its rules hold everywhere. Pure.
+"""Builds the PartitionChangeRecord for one partition: leader, ISR, ELR (KIP-966) and reassignment. Pure.
 
-A leader is in sync. Only where nobody is left who was, a topic's settings or an operator may allow another one: records
-may be lost then. The rules are those of Apache Kafka's controller.
+The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
+An unclean election can lose records, so the topic's config or an operator must allow it.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION
 from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, TopicImage
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 
-# A topic's settings in force, by the image and the topic's name.
+# Gives a topic's effective config from the image and the topic's name.
 TopicSettings = Callable[[ClusterImage, str], LogConfig]
 
 DEFAULT_SETTINGS = LogConfig()
@@ -30,14 +29,14 @@ def default_settings(_image: ClusterImage, _topic: str) -> LogConfig:
 
 
 class Recovery(IntEnum):
-    """Whether a leader came by an unclean election and has not yet said that it goes on; Kafka's numbers."""
+    """Kafka's LeaderRecoveryState: RECOVERING from an unclean election until the new leader confirms."""
 
     RECOVERED = 0
     RECOVERING = 1
 
 
 class Choice(Enum):
-    """Who is to lead: the present leader if it may, or rather the first replica; in need also one out of sync."""
+    """ANY keeps the current leader if possible; PREFERRED tries the first replica first; UNCLEAN allows any replica."""
 
     ANY = "any"
     PREFERRED = "preferred"
@@ -45,7 +44,7 @@ class Choice(Enum):
 
 
 class Rules(NamedTuple):
-    """What holds for a topic. `keeps_eligible`: replicas that left when too few were in sync may lead later."""
+    """The election settings of a topic. `keeps_eligible`: ELR is enabled."""
 
     min_in_sync: int = 1
     unclean: bool = False
@@ -53,12 +52,11 @@ class Rules(NamedTuple):
 
     @property
     def choice(self) -> Choice:
-        """How the controller elects by itself."""
+        """The strategy for automatic elections."""
         return Choice.UNCLEAN if self.unclean else Choice.ANY
 
 
 def rules_of(image: ClusterImage, topic: TopicImage, settings: TopicSettings) -> Rules:
-    """What holds for a topic by its settings and the cluster's features."""
     config = settings(image, topic.name)
     replicas = len(topic.partitions[0].replicas) if topic.partitions else 1
     return Rules(
@@ -69,9 +67,9 @@ def rules_of(image: ClusterImage, topic: TopicImage, settings: TopicSettings) ->
 
 
 class Candidates(NamedTuple):
-    """Who may lead: live brokers that have the replica's directory online.
+    """The brokers that may lead: live, and with the replica's directory online.
 
-    `without` is about to stop, `also` about to begin: what the image says of them is no longer, or not yet so.
+    `without` is being fenced and `also` is being unfenced; the image does not show that yet.
     """
 
     image: ClusterImage
@@ -79,7 +77,6 @@ class Candidates(NamedTuple):
     also: int = NO_LEADER
 
     def may_lead(self, partition: PartitionImage, broker_id: int) -> bool:
-        """Whether a broker may lead a partition that it has."""
         broker = self.image.brokers.get(broker_id)
         if broker is None or broker_id == self.without or not (broker.live or broker_id == self.also):
             return False
@@ -88,9 +85,10 @@ class Candidates(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """What a partition is to become; None: as it is. `lost`: replicas whose logs may have become shorter.
+    """The desired state of a partition; None leaves a field unchanged.
 
-    `complete`: replicas that are known to have every committed record, though they are neither in sync nor eligible.
+    `lost`: replicas whose logs may have become shorter. `complete`: replicas outside the ISR and ELR that are known to
+    have every committed record.
     """
 
     in_sync: Sequence[int] | None = None
@@ -111,7 +109,7 @@ class _Elected(NamedTuple):
 def change(
     place: tuple[TopicImage, int], target: Target, candidates: Candidates, rules: Rules, choice: Choice = Choice.ANY
 ) -> PartitionChangeRecord | None:
-    """The record that brings a partition (its topic and index) nearer to `target`; None where nothing changes."""
+    """The record that moves a partition (topic, index) towards `target`; None if nothing changes."""
     topic, index = place
     old = topic.partitions[index]
     record = PartitionChangeRecord(partition_id=index, topic_id=topic.id)
@@ -138,13 +136,13 @@ def change(
         record.leader = elected.leader
         if elected.unclean:
             in_sync, eligible = (elected.leader,), ()
-            record.isr = [elected.leader]  # also where it stays: who reads it sees that records may be lost
+            record.isr = [elected.leader]  # even if unchanged: it tells readers that records may be lost
             if old.recovery_state != Recovery.RECOVERING:
                 record.leader_recovery_state = Recovery.RECOVERING
         elif elected.leader in eligible:
             in_sync, eligible = (elected.leader,), tuple(each for each in eligible if each != elected.leader)
     elif not set(old.replicas) <= set(replicas):
-        record.leader = old.leader  # a higher leader epoch: who is no replica any more must hear of it
+        record.leader = old.leader  # bump the leader epoch, so that removed replicas notice
     if in_sync != old.isr and (in_sync or rules.keeps_eligible):
         record.isr = list(in_sync)
     if not rules.keeps_eligible:
@@ -161,10 +159,9 @@ def change(
 def complete_reassignment(
     replicas: tuple[int, ...], adding: tuple[int, ...], removing: tuple[int, ...], in_sync: tuple[int, ...]
 ) -> tuple[tuple[int, ...], tuple[int, ...]] | None:
-    """Replicas and in-sync replicas after a reassignment that can be completed now; None while it cannot, or is none.
+    """The replicas and ISR after completing a reassignment; None if there is none, or it cannot complete yet.
 
-    All that are added have to be in sync. Where there are to be fewer replicas, all that stay have to be: else the
-    partition would have fewer in sync than before.
+    All added replicas must be in sync. If the replica count shrinks, all remaining replicas must be.
     """
     if not adding and not removing:
         return None
@@ -184,9 +181,9 @@ def _or(wanted: Sequence[int] | None, old: tuple[int, ...]) -> tuple[int, ...]:
 def _eligible(
     old: PartitionImage, replicas: tuple[int, ...], in_sync: tuple[int, ...], target: Target, rules: Rules
 ) -> tuple[int, ...]:
-    """Who has every committed record without being in sync: nothing was committed since too few were."""
+    """The ELR: replicas outside the ISR that have every committed record, as nothing commits below the minimum."""
     if not rules.keeps_eligible:
-        return old.eligible  # from when the cluster kept them: once more to elect by
+        return old.eligible  # left from when ELR was enabled; used for one last election
     if len(in_sync) >= rules.min_in_sync:
         return ()
     return tuple(
@@ -204,7 +201,7 @@ def _elect(old: PartitionImage, replicas: tuple[int, ...], valid: Callable[[int]
 
 
 def _last_leader(old: PartitionImage, candidates: Candidates) -> _Elected:
-    """Who led last leads again when all replicas were lost together: it has most of what there was."""
+    """With ISR and ELR empty, elect the last known leader: it has the most records."""
     if len(old.last_known_eligible) == 1 and candidates.may_lead(old, old.last_known_eligible[0]):
         return _Elected(old.last_known_eligible[0], unclean=True)
     return _Elected(NO_LEADER)

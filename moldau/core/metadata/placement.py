@@ -1,7 +1,4 @@
-"""Which brokers hold the replicas of a new partition: ours to choose, or a client's choice to check.
-
-Pure: the starting point is an argument.
-"""
+"""Rack-aware replica placement, and validation of manual assignments. Pure: the random start is an argument."""
 
 from __future__ import annotations
 
@@ -16,11 +13,10 @@ T = TypeVar("T")
 
 
 def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: int) -> list[list[int]] | Refusal:
-    """Spread partitions over racks first, then over brokers; `start` is where to begin. Leaders are unfenced brokers.
+    """The replicas of each partition, leader first, spread over racks and then brokers from `start` on.
 
-    A partition has its replicas in as many racks as there are. Fenced brokers count towards the replication factor, and
-    follow where a rack has no other left. A broker that is about to stop gets nothing, nor does one whose every log
-    directory is cordoned. Returns a list of replica ids per partition, the first of them to lead.
+    Leaders are unfenced. Fenced brokers count towards the replication factor, and are used last within a rack. Brokers
+    in controlled shutdown, or with all log directories cordoned, get nothing.
     """
     able = sorted(able_to_take(brokers), key=lambda broker: broker.id)
     racks: dict[str, list[BrokerImage]] = {}
@@ -42,7 +38,7 @@ def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: i
     placed: list[list[int]] = []
     for index in range(partitions):
         leader = leaders[(start + index) % len(leaders)]
-        # Each lap of the leaders shifts the followers by one, so that two brokers are not always each other's.
+        # Each round of leaders shifts the followers by one, so that the same brokers are not always paired.
         turn = start + index + index // len(leaders)
         others = _turned([rack for rack in sorted(racks) if rack != home[leader]], turn)
         followers = _round_robin([_followers(racks[rack], leader, turn) for rack in (*others, home[leader])])
@@ -51,7 +47,7 @@ def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: i
 
 
 def able_to_take(brokers: Iterable[BrokerImage]) -> list[BrokerImage]:
-    """The brokers that may get new replicas: as many as a partition can have."""
+    """The brokers that may get new replicas."""
     return [broker for broker in brokers if broker.takes_new and not _leaves(broker)]
 
 
@@ -60,7 +56,7 @@ def _leaves(broker: BrokerImage) -> bool:
 
 
 def _followers(rack: list[BrokerImage], leader: int, turn: int) -> list[int]:
-    """Who may follow in one rack, the fenced ones last."""
+    """The possible followers in one rack, fenced ones last."""
     live = [broker.id for broker in rack if broker.live and broker.id != leader]
     fenced = [broker.id for broker in rack if not broker.live]
     return [*_turned(live, turn), *_turned(fenced, turn)]
@@ -77,9 +73,9 @@ def _round_robin(lists: list[list[int]]) -> list[int]:
 
 
 def assignment_problem(image: ClusterImage, index: int, replicas: Sequence[int], factor: int) -> str | None:
-    """Why new partition `index` cannot be put on these brokers, in Kafka's words; None if it can.
+    """Why a manual assignment for new partition `index` is invalid, with Kafka's messages, or None.
 
-    `factor`: how many replicas the topic's other partitions have.
+    `factor` is the replica count of the topic's other partitions.
     """
     problem = replicas_problem(image, replicas, factor)
     if problem is None and not any(image.brokers[broker_id].live for broker_id in replicas):
@@ -91,7 +87,7 @@ def assignment_problem(image: ClusterImage, index: int, replicas: Sequence[int],
 
 
 def replicas_problem(image: ClusterImage, replicas: Sequence[int], factor: int) -> str | None:
-    """Why no partition can have these replicas; None if one can."""
+    """Why a replica list is invalid, or None."""
     includes = "The manual partition assignment includes"
     if not replicas:
         return f"{includes} an empty replica list."

@@ -1,4 +1,4 @@
-"""Producer ids: handed out in blocks, never twice. Decides, and replays its record. Pure."""
+"""Allocates blocks of producer ids, never the same one twice, and replays their record. Pure."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BLOCK = 1000
 
 
 def decide_block(image: ClusterImage, broker_id: int, broker_epoch: int) -> Decision[range | Refusal]:
-    """The next block for a broker. Refused for one that is not registered in that epoch, or when ids ran out."""
+    """The next block for a broker. Rejected if the broker epoch is not registered, or no ids are left."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return Decision([], Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered"))
@@ -38,6 +38,6 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {ProducerIdsRecord: _rep
 
 
 def dump(image: ClusterImage) -> Iterator[ProducerIdsRecord]:
-    """The record that makes the image's next producer id again; none while no block was given out."""
+    """The snapshot record of the next producer id, if a block was ever allocated."""
     if image.next_producer_id:
         yield ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=image.next_producer_id)

@@ -1,7 +1,7 @@
-"""Quotas of clients: decided, replayed, looked up by a filter. Pure. What they do is `core.server.quotas`'.
+"""Client quotas in the metadata: AlterClientQuotas, describe filters and replay. Pure; the broker enforces them.
 
-An entity is a set of (type, name); the name None stands for every name of that type that has no quota of its own. The
-checks, their order and words are Kafka's.
+An entity is a set of (type, name); the name None is the default for that type. The checks, their order and the messages
+are Kafka's.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from moldau.core.protocol.stored.metadata import ClientQuotaRecord, EntityData
 USER = "user"
 CLIENT_ID = "client-id"
 IP = "ip"
-_ORDER = (CLIENT_ID, USER, IP)  # of the parts of an entity in answers
+_ORDER = (CLIENT_ID, USER, IP)  # of an entity's parts in responses
 
 PRODUCE = "producer_byte_rate"
 FETCH = "consumer_byte_rate"
@@ -27,7 +27,7 @@ REQUEST = "request_percentage"
 MUTATION = "controller_mutation_rate"
 CONNECTION = "connection_creation_rate"
 
-# The keys that each kind of entity may have, and whether their values are whole numbers, up to which one.
+# The valid keys per entity type. Integer quotas have (type name, maximum).
 _CLIENT_KEYS: dict[str, tuple[str, int] | None] = {
     PRODUCE: ("a LONG", 2**63 - 1),
     FETCH: ("a LONG", 2**63 - 1),
@@ -36,7 +36,7 @@ _CLIENT_KEYS: dict[str, tuple[str, int] | None] = {
 }
 _IP_KEYS: dict[str, tuple[str, int] | None] = {CONNECTION: ("an INT", 2**31 - 1)}
 
-FRACTION = 1e-6  # a whole number may be off by so much
+FRACTION = 1e-6  # the tolerance for integer quotas
 
 _LOCALHOST = "localhost"
 
@@ -57,21 +57,20 @@ class QuotaAlteration(NamedTuple):
 
 
 class QuotaFilter(NamedTuple):
-    """`exact`: names by type, None for the default; `any`: types that only have to be there."""
+    """`exact`: names by type, None for the default. `any`: types that match with any name."""
 
     exact: Mapping[str, str | None]
     any: frozenset[str]
     strict: bool
 
     def matches(self, entity: QuotaEntity) -> bool:
-        """Whether the filter means an entity."""
         if self.strict and len(entity) != len(self.exact) + len(self.any):
             return False
         return entity.issuperset(self.exact.items()) and self.any.issubset(kind for kind, _ in entity)
 
 
 def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: bool) -> QuotaFilter | Refusal:
-    """A filter out of (type, how to match, name)."""
+    """Build a filter from (entity type, match type, name) components."""
     exact: dict[str, str | None] = {}
     typed: set[str] = set()
     for kind, how, name in components:
@@ -101,7 +100,7 @@ def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: b
 
 
 def decide_quotas(image: ClusterImage, alterations: Sequence[QuotaAlteration]) -> Decision[list[Refusal | None]]:
-    """Set and remove quotas; one outcome each. An alteration with a problem changes nothing, the others do."""
+    """Set and remove quotas, with one result per entity. A rejected one does not affect the others."""
     records: list[Record] = []
     outcomes: list[Refusal | None] = []
     for alteration in alterations:
@@ -135,7 +134,7 @@ def _decide(image: ClusterImage, alteration: QuotaAlteration) -> list[Record] | 
 
 
 def _keys_of(entity: Sequence[tuple[str, str | None]]) -> dict[str, tuple[str, int] | None] | Refusal:
-    """The quotas that an entity may have, unless it cannot be."""
+    """The valid quota keys of an entity, or why the entity is invalid."""
     if not entity:
         return _invalid("Invalid empty client quota entity")
     for kind, name in entity:
@@ -155,7 +154,7 @@ def _keys_of(entity: Sequence[tuple[str, str | None]]) -> dict[str, tuple[str, i
 
 
 def is_host(text: str) -> bool:
-    """Whether a text is an address, or the one name that needs no asking."""
+    """Whether the text is an IP address or "localhost", which needs no DNS lookup."""
     try:
         ip_address(text)
     except ValueError:
@@ -164,7 +163,7 @@ def is_host(text: str) -> bool:
 
 
 def address_of(host: str) -> str:
-    """An address as a connection has it. Other names, which Apache Kafka's controllers take, stay as they are."""
+    """The normalized address, as connections report it. Other host names, which Kafka accepts, are unchanged."""
     try:
         return str(ip_address(host))
     except ValueError:
@@ -201,7 +200,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {ClientQuotaRecord: _rep
 
 
 def dump(image: ClusterImage) -> Iterator[Record]:
-    """Records that make the quotas again."""
+    """The snapshot records of the quotas."""
     for entity, quotas in image.quotas.items():
         parts = [EntityData(kind, name) for kind, name in sorted(entity)]
         for key, value in quotas.items():

@@ -1,11 +1,11 @@
-"""Partitions given to other brokers (AlterPartitionReassignments), and a broker that is forgotten. Decides only. Pure.
+"""AlterPartitionReassignments and UnregisterBroker. Pure.
 
     t on 1, 2, 3; wanted: 4, 2, 3
     begin       replicas 4, 2, 3, 1   adding 4   removing 1     4 copies the partition
-    complete    replicas 4, 2, 3                                when 4 is in sync (`partition_change.py`)
+    complete    replicas 4, 2, 3                                when 4 is in sync
 
-What needs no copy is complete at once. Another request for the same partition goes on from there; a cancelled one
-leaves the replicas as they were before.
+A reassignment that needs no copying completes at once. A second request continues from the current state. Cancelling
+restores the original replicas.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ NOTHING_GOES_ON = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
 class Reassignment(NamedTuple):
-    """The brokers that are to have a partition, the one to lead first; None calls off what goes on."""
+    """The target replicas of a partition, preferred leader first; None cancels the reassignment."""
 
     topic: str
     partition: int
@@ -48,7 +48,7 @@ def decide_reassignments(
     *,
     factor_may_change: bool = True,
 ) -> Decision[list[Refusal | None]]:
-    """One outcome each, in their order. A refused one does not stop the others."""
+    """Start or cancel reassignments, with one result each. A rejected one does not affect the others."""
     records: dict[tuple[bytes, int], Record] = {}
     outcomes: list[Refusal | None] = []
     for each in wanted:
@@ -57,7 +57,7 @@ def decide_reassignments(
             if len(records) >= OPERATIONS_MAX:
                 outcomes.append(TOO_MANY)
                 continue
-            records[record.topic_id, record.partition_id] = record  # of two for one partition the later counts
+            records[record.topic_id, record.partition_id] = record  # the last request for a partition wins
         outcomes.append(record if isinstance(record, Refusal) else None)
     return Decision(list(records.values()), outcomes)
 
@@ -87,7 +87,7 @@ def _reassign(
 
 
 def _target(state: PartitionImage, wanted: Sequence[int]) -> Target:
-    """The first step towards `wanted`. What an unfinished reassignment was adding and nobody wants now is dropped."""
+    """The first step towards `wanted`. Replicas that were still being added and are no longer wanted are dropped."""
     dropped = set(state.adding) - set(wanted)
     left = [replica for replica in state.isr if replica not in dropped]
     if not left:
@@ -124,12 +124,12 @@ def _cancel(
 def decide_unregistration(
     image: ClusterImage, broker_id: int, own_id: int, settings: TopicSettings = default_settings
 ) -> Decision[Refusal | None]:
-    """Forget a broker: it leads nothing any more and is in sync with nothing, unless it was the last to be."""
+    """Unregister a broker. It loses its leaderships, and leaves every ISR of which it is not the last member."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         text = f"Broker ID {broker_id} is not currently registered"
         return Decision([], Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, text))
     if broker_id == own_id:
-        return Decision([], Refusal(ErrorCode.INVALID_REQUEST, f"Broker {broker_id} runs: it is the one that answers."))
+        return Decision([], Refusal(ErrorCode.INVALID_REQUEST, f"Broker {broker_id} is still running: stop it first."))
     records: list[Record] = list(leadership.give_up(image, broker_id, settings, lost=True))
     return Decision([*records, UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)], None)

@@ -1,4 +1,4 @@
-"""Metadata records as bytes: in the versions of metadata.version 30, which are the highest of each record. Pure."""
+"""Serializes metadata records for metadata.version 30, which uses the highest version of each record. Pure."""
 
 from __future__ import annotations
 
@@ -9,13 +9,11 @@ from moldau.core.protocol.stored import frame
 
 
 def encode(record: Record) -> bytes:
-    """A record as the value of an entry."""
     return frame.encode_metadata(record, schema_of(type(record)).versions.high)
 
 
 def decode(value: bytes) -> Record:
-    """The record in an entry. Raises CorruptData, also for a type that this release does not know: a state that
-    lacks what a record said must not be served, and less so written to a snapshot."""
+    """Raises CorruptData, also for an unknown record type: skipping it would serve and snapshot incomplete state."""
     record = frame.decode_metadata(value)
     if record is None:
         raise CorruptData("metadata holds a record of a type that this release does not know")

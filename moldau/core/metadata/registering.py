@@ -1,13 +1,13 @@
-"""Brokers and controllers that introduce themselves: what is checked, and what a broker's new start means. Pure.
+"""BrokerRegistration and ControllerRegistration: validation, and the partition changes after a restart. Pure.
 
-Who starts anew may have lost the end of its logs. So it first gives up leadership and its place among the in-sync
-replicas wherever another one is in sync; what nobody else can lead returns to it when it is unfenced, with a higher
-leader epoch. It stays eligible to lead (KIP-966) if it stopped cleanly, or if the topic is synced and the replica's
-directory is still there: such a replica has synced every record that it acknowledged.
+A restarted broker may have lost the tail of its logs. It first gives up leadership and ISR membership wherever another
+replica is in sync. It gets the remaining partitions back, in a new leader epoch, when it is unfenced. It stays eligible
+(KIP-966) after a clean shutdown, or if the topic is `synced` and the replica's directory still exists: such a replica
+has synced every record that it acknowledged.
 
-A second process of a registered broker is refused while the first one is heard, unless it has a log directory of the
-first one: that is locked by one process at a time, so the first has ended. That does not count for a process which was
-replaced before: its request came late.
+A second process with the same broker id is rejected while the first has a valid session, unless it has one of the
+first's log directories: those are locked, so the first has exited. This exception does not apply to a late request from
+a process that was already replaced.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ from moldau.core.protocol.stored.metadata import (
     RegisterControllerRecord,
 )
 
-RESERVED_DIRECTORIES = 100  # Kafka keeps the first ids for meanings of their own
+RESERVED_DIRECTORIES = 100  # Kafka reserves the lowest directory ids
 SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
 
 
 class Takeover(NamedTuple):
-    """The cluster as the active controller found it, and the broker epochs that have sent it a heartbeat since."""
+    """The image when this controller became active, and the broker epochs that have sent a heartbeat since."""
 
     image: ClusterImage
     heard: Collection[tuple[int, int]]
@@ -55,9 +55,9 @@ class Takeover(NamedTuple):
 def registration_problem(
     image: ClusterImage, request: BrokerRegistrationRequest, *, heard: bool, replaced: bool = False
 ) -> Refusal | None:
-    """Why a broker cannot be registered.
+    """Why a broker cannot register, or None.
 
-    `heard`: the process that is registered now has a valid session. `replaced`: it took the place of the one that asks.
+    `heard`: the registered process has a valid session. `replaced`: the requesting process was already replaced.
     """
     if request.cluster_id != image.cluster_id:
         text = f"Expected cluster ID {image.cluster_id}, but got cluster ID {request.cluster_id}"
@@ -67,7 +67,7 @@ def registration_problem(
     if another and heard and (replaced or not _has_directory_of(request, known)):
         text = (
             f"Another broker is registered with the id {request.broker_id}. If it was just stopped, this one is "
-            "registered once the session of that one is over."
+            "registered once that one's session has expired."
         )
         return Refusal(ErrorCode.DUPLICATE_BROKER_REGISTRATION, text)
     if request.is_migrating_zk_broker:
@@ -103,7 +103,7 @@ def _directories_problem(image: ClusterImage, request: BrokerRegistrationRequest
 
 
 def _features_problem(image: ClusterImage, request: BrokerRegistrationRequest) -> Refusal | None:
-    """A broker must understand every level that the cluster has by now."""
+    """A broker must support every finalized feature level."""
     ranges = {each.name: (each.min_supported_version, each.max_supported_version) for each in request.features}
     if METADATA_VERSION not in ranges:
         return Refusal(ErrorCode.INVALID_REGISTRATION, f"Request features do not contain '{METADATA_VERSION}'")
@@ -122,9 +122,9 @@ def _features_problem(image: ClusterImage, request: BrokerRegistrationRequest) -
 def records_for_broker(
     image: ClusterImage, request: BrokerRegistrationRequest, settings: TopicSettings, takeover: Takeover | None = None
 ) -> Iterator[Record]:
-    """What a new process gives up first. The registration itself (`registration_record`) comes behind it.
+    """The partition changes for a restarted broker.
 
-    It is the last one, so that a controller that fails in between has the broker try again.
+    Its registration record comes last, so that the broker retries if the controller fails in between.
     """
     known = image.brokers.get(request.broker_id)
     if known is None or known.incarnation_id == request.incarnation_id:
@@ -153,7 +153,7 @@ def records_for_broker(
 
 
 def _kept_log(before: BrokerImage, partition: PartitionImage, directories: Collection[bytes]) -> bool:
-    """Whether a broker that has `directories` now still has what it synced. Apache Kafka's brokers do not sync."""
+    """Whether a broker that now has `directories` still has what it synced. Apache Kafka's brokers do not sync."""
     directory = directory_of(partition, before.id)
     unknown = directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY)
     needed = set(before.directories) if unknown else {directory}
@@ -188,7 +188,7 @@ def _in_sync_before_outage(
 
 
 def registration_record(image: ClusterImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:
-    """The registration that is written at `offset`, which becomes the epoch of a new process."""
+    """The registration record to be written at `offset`, which becomes the epoch of a new process."""
     record = RegisterBrokerRecord(
         broker_id=request.broker_id,
         incarnation_id=request.incarnation_id,
@@ -210,14 +210,14 @@ def registration_record(image: ClusterImage, request: BrokerRegistrationRequest,
 
 
 def _keep_standing(record: RegisterBrokerRecord, known: BrokerImage) -> None:
-    """The same process once more: it amends its registration."""
+    """The same process registers again: keep its epoch and state."""
     record.broker_epoch = known.epoch
     record.fenced = known.fenced
     record.in_controlled_shutdown = known.in_controlled_shutdown
 
 
 def decide_controller(request: ControllerRegistrationRequest) -> Decision[Refusal | None]:
-    """Register a controller: where it listens and what it understands."""
+    """Register a controller's endpoints and supported features."""
     problem = _protocols_problem(each.security_protocol for each in request.listeners)
     if problem is not None:
         return Decision([], problem)

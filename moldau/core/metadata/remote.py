@@ -1,7 +1,6 @@
-"""What this node's own broker asks of the metadata while another node decides: as Kafka's messages, over the network.
+"""This broker's requests to an active controller on another node, with the results of the local operations.
 
-The counterparts of `controller.py`'s methods, with the same answers. None of these may do harm when it comes twice: the
-channel sends again what may have been carried out.
+The channel may resend a request that was already executed, so each must be safe to repeat.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ WAIT_MS = 30_000
 
 
 def creation(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
-    """The message that creates topics whose replicas the controller places."""
+    """A CreateTopics request without manual assignments."""
     topics = [
         CreatableTopic(
             topic.name,
@@ -48,7 +47,7 @@ def creation(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
 
 
 def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pending[Answers | Refusal]:
-    """Create topics in the name of this broker."""
+    """Create topics as this broker's principal."""
 
     def answers(response: Any) -> Answers:
         return {each.name: _made(each) for each in response.topics}
@@ -75,7 +74,7 @@ def allocate_producer_ids(channel: ControllerChannel, broker: BrokerEpoch) -> Pe
 def assign_directories(
     channel: ControllerChannel, broker: BrokerEpoch, wanted: Mapping[tuple[bytes, int], bytes]
 ) -> Pending[Refusal | bool]:
-    """Say in which directories replicas are, by (topic id, partition). What was deleted meanwhile does not matter."""
+    """Report the directories of replicas, by (topic id, partition). Deleted partitions are ignored."""
     placed: dict[bytes, dict[bytes, list[PlacedPartition]]] = {}
     for (topic_id, index), directory in wanted.items():
         placed.setdefault(directory, {}).setdefault(topic_id, []).append(PlacedPartition(index))

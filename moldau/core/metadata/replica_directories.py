@@ -1,4 +1,4 @@
-"""Brokers that say in which log directories their replicas are (AssignReplicasToDirs). Pure."""
+"""AssignReplicasToDirs: brokers report the log directories of their replicas. Pure."""
 
 from __future__ import annotations
 
@@ -17,8 +17,7 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import (
 def decide_directories(
     image: ClusterImage, request: AssignReplicasToDirsRequest, settings: TopicSettings
 ) -> Decision[list[DirectoryData]]:
-    """Record where a registered broker keeps its replicas; each is answered. What is in a directory that the broker has
-    lost is led by others."""
+    """Record the directories, with one result per replica. A replica in an offline directory leaves the ISR."""
     broker = image.brokers[request.broker_id]
     records: list[Record] = []
     answers: list[DirectoryData] = []

@@ -1,7 +1,6 @@
-"""Settings of groups and of client metrics subscriptions: Kafka 4.3's tables, and why a value cannot be. Pure.
+"""Configs of groups and client metrics subscriptions: Kafka 4.3's options and their validation. Pure.
 
-They are kept, checked and shown; what would act on them (groups of the next generation, share and streams groups,
-telemetry) is not served yet.
+Only the `consumer.` group configs have an effect. The others are stored, validated and described.
 """
 
 from __future__ import annotations
@@ -120,7 +119,7 @@ class ClientMetricsSettings:
 
 
 class _Bound(NamedTuple):
-    """A group's setting that must stay within what a broker allows; the names are for the refusal."""
+    """The broker configs that limit a group config, with their default values."""
 
     key: str
     lowest_name: str
@@ -157,20 +156,17 @@ NO_LIMITS: Mapping[str, int] = {}
 
 
 def group_options() -> Mapping[str, Option]:
-    """What can be set on a group, by key."""
     return table(GroupSettings)
 
 
 def client_metrics_options() -> Mapping[str, Option]:
-    """What can be set on a client metrics subscription, by key."""
     return table(ClientMetricsSettings)
 
 
 def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, int] = NO_LIMITS) -> Refusal | None:
-    """Why a group cannot have these settings, in Kafka's words; None if it can.
+    """Why these group configs are invalid, with Kafka's messages, or None.
 
-    `limits` are brokers' settings that bound them (`group.consumer.min.session.timeout.ms`), where there are other than
-    Kafka's defaults.
+    `limits` overrides Kafka's defaults of the bounds, such as `group.consumer.min.session.timeout.ms`.
     """
     if not name:
         return Refusal(ErrorCode.INVALID_REQUEST, "Default group resources are not allowed.")
@@ -193,7 +189,7 @@ def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, i
 
 
 def client_metrics_problem(name: str, settings: Mapping[str, str]) -> Refusal | None:
-    """Why a client metrics subscription cannot have these settings, in Kafka's words; None if it can."""
+    """Why these subscription configs are invalid, with Kafka's messages, or None."""
     if not name:
         return Refusal(ErrorCode.INVALID_REQUEST, "Subscription name can't be empty")
     for key in settings:

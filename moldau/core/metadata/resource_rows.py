@@ -1,4 +1,4 @@
-"""Settings of groups, client metrics subscriptions and loggers as DescribeConfigs shows them. Pure."""
+"""DescribeConfigs entries of groups, client metrics subscriptions and loggers. Pure."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from moldau.core.base.options import Option
 from moldau.core.metadata.config_view import Row, Source, Synonym, ValueType, documentation, shown, value_type
 from moldau.core.metadata.resource_configs import client_metrics_options, group_options
 
-# Settings of a group that have no default at the brokers.
+# Group configs without a broker-level default.
 _UNNAMED_BY_BROKERS = frozenset({"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable"})
 
 
 def group_rows(own: Mapping[str, str], brokers: Iterable[Row] = ()) -> list[Row]:
-    """Every setting of a group whose own ones are `own`, by name. Others are those of `brokers`."""
+    """All configs of a group with the overrides `own`, sorted by name. The defaults come from `brokers`."""
     theirs = {row.name: row.synonyms for row in brokers}
     rows: list[Row] = []
     for key, option in sorted(group_options().items()):
@@ -24,7 +24,7 @@ def group_rows(own: Mapping[str, str], brokers: Iterable[Row] = ()) -> list[Row]
 
 
 def client_metrics_rows(own: Mapping[str, str]) -> list[Row]:
-    """Every setting of a client metrics subscription whose own ones are `own`, by name."""
+    """All configs of a client metrics subscription with the overrides `own`, sorted by name."""
     return [_row(option, own, Source.CLIENT_METRICS, []) for _, option in sorted(client_metrics_options().items())]
 
 

@@ -1,6 +1,6 @@
-"""SCRAM credentials in the metadata (KIP-554): who has them, and what a request to alter them comes to. Pure.
+"""SCRAM credentials in the metadata (KIP-554): lookup and AlterUserScramCredentials. Pure.
 
-The records are replayed and dumped by `kept.py`. Never here: a password, or what a client proves itself with.
+Passwords and client proofs are never stored.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ _TWICE = "A user credential cannot be altered twice in the same request"
 
 
 class Deletion(NamedTuple):
-    """A credential is to go. `mechanism` is the wire's number, which may be none of ours."""
+    """A credential to delete. `mechanism` comes from the wire and may be invalid."""
 
     name: str
     mechanism: int
 
 
 class Upsertion(NamedTuple):
-    """A credential is to be set, from the password as the client salted it."""
+    """A credential to set, from the password that the client salted."""
 
     name: str
     mechanism: int
@@ -39,12 +39,12 @@ Outcomes = Mapping[str, Refusal | None]
 
 
 def find(image: ClusterImage, name: str, mechanism: Mechanism) -> Credential | None:
-    """What a user has for a mechanism."""
+    """A user's credential for a mechanism."""
     return _credential_in(image.kept.get((KIND, name, int(mechanism))))
 
 
 def any_of(image: ClusterImage, mechanism: Mechanism) -> Credential | None:
-    """What somebody has for a mechanism: the first who is found."""
+    """The first credential of any user for a mechanism."""
     return _credential_in(next((each for key, each in image.kept.items() if key[::2] == (KIND, mechanism)), None))
 
 
@@ -66,7 +66,7 @@ def users(image: ClusterImage) -> dict[str, list[tuple[int, int]]]:
 def decide_alteration(
     image: ClusterImage, deletions: Sequence[Deletion], upsertions: Sequence[Upsertion]
 ) -> Decision[Outcomes]:
-    """One outcome for each user. Who stands twice is not altered at all."""
+    """One result per user. A user who is named twice is not altered at all."""
     outcomes: dict[str, Refusal | None] = {}
     records: dict[str, Record] = {}
     wanted: list[Deletion | Upsertion] = [*deletions, *upsertions]
@@ -96,7 +96,7 @@ def _problem(image: ClusterImage, one: Deletion | Upsertion) -> Refusal | None:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
     if one.iterations > ITERATIONS_MAX:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
-    if not one.salted_password:  # everybody could prove to know it
+    if not one.salted_password:  # anyone could authenticate with it
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Salted password must not be empty")
     return None
 

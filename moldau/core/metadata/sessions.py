@@ -1,7 +1,7 @@
-"""Who was heard of lately: what the active controller remembers of the brokers' heartbeats. Pure: the time is given.
+"""The active controller's broker sessions, kept in memory only. Pure: the time is an argument.
 
-Nothing of it is in the metadata log. A controller that begins to lead gives every live broker a whole session. Time in
-which this process did not run counts for nobody: heartbeats that came meanwhile are still to be read.
+A new controller gives every unfenced broker a full session. Time in which this process was paused does not count,
+because heartbeats from that time may still be unread.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import NamedTuple
 from moldau.core.metadata.image import ClusterImage
 
 UNKNOWN = -1
-LATE_MS = 1000  # who looks after the sessions does so several times a second
+LATE_MS = 1000  # a longer gap between two checks means that this process was paused
 
 
 class BrokerEpoch(NamedTuple):
-    """One start of a broker."""
+    """One run of a broker process."""
 
     broker_id: int
     epoch: int
@@ -24,8 +24,9 @@ class BrokerEpoch(NamedTuple):
 
 @dataclass(slots=True)
 class Session:
-    """`metadata_offset`: how far the broker has replayed. `leaving_since`: the newest metadata when its controlled
-    shutdown began. `doubted`: it was asked whether it lives since the last heartbeat."""
+    """`leaving_since`: the metadata offset when its controlled shutdown began. `doubted`: probed since its last
+    heartbeat.
+    """
 
     heard_ms: int
     doubted: bool = False
@@ -42,7 +43,7 @@ class Sessions:
         self._looked_ms = 0
 
     def begin_all(self, image: ClusterImage, now_ms: int) -> None:
-        """This controller leads from now on: whoever is live has until the end of a session to be heard."""
+        """This controller became active: start a session for every unfenced broker."""
         self._looked_ms = now_ms
         self._sessions = {
             BrokerEpoch(broker.id, broker.epoch): Session(now_ms)
@@ -51,13 +52,13 @@ class Sessions:
         }
 
     def begin_missing(self, image: ClusterImage, now_ms: int) -> None:
-        """A change was taken back: who is live after all, and was given up, has another session to be heard in."""
+        """After a rollback: start a session for each unfenced broker that has none."""
         for broker in image.brokers.values():
             if not broker.fenced:
                 self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), Session(now_ms))
 
     def heard(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> Session:
-        """A heartbeat came."""
+        """Record a heartbeat."""
         session = self._sessions.get(broker)
         if session is None:
             session = self._sessions[broker] = Session(now_ms)
@@ -71,12 +72,12 @@ class Sessions:
         self._sessions.pop(broker, None)
 
     def valid(self, broker: BrokerEpoch, now_ms: int) -> bool:
-        """Whether a broker was heard within its session."""
+        """Whether the broker has an unexpired session."""
         session = self._sessions.get(broker)
         return session is not None and now_ms - session.heard_ms <= self.timeout_ms
 
     def expired(self, now_ms: int) -> list[BrokerEpoch]:
-        """Whose sessions are over, the longest silent first. To be asked several times a second."""
+        """The brokers with expired sessions, oldest heartbeat first. Call it several times a second."""
         late_ms = now_ms - self._looked_ms
         self._looked_ms = now_ms
         if late_ms > LATE_MS:
@@ -86,19 +87,19 @@ class Sessions:
         return sorted(over, key=lambda broker: self._sessions[broker].heard_ms)
 
     def silent(self, since_ms: int) -> list[BrokerEpoch]:
-        """Who sent no heartbeat since then; everybody is named once until the next heartbeat."""
+        """The brokers without a heartbeat since `since_ms`. Each is returned only once until its next heartbeat."""
         found = [broker for broker, each in self._sessions.items() if each.heard_ms < since_ms and not each.doubted]
         for broker in found:
             self._sessions[broker].doubted = True
         return found
 
     def doubted(self, broker: BrokerEpoch) -> bool:
-        """Whether a broker was named by `silent` and sent no heartbeat since."""
+        """Whether `silent` returned the broker, and it has sent no heartbeat since."""
         session = self._sessions.get(broker)
         return session is not None and session.doubted
 
     def lowest_offset(self, image: ClusterImage) -> int | None:
-        """How far every live broker has the metadata; None where there is none."""
+        """The lowest metadata offset among live brokers; None if there is none."""
         offsets = [
             session.metadata_offset
             for (broker_id, epoch), session in self._sessions.items()

@@ -1,9 +1,9 @@
-"""Spare copies of topics' `moldau.` settings, in a form that Apache Kafka's nodes keep. Pure.
+"""Shadow copies of topics' `moldau.` configs, in a form that Apache Kafka's nodes preserve. Pure.
 
-Apache Kafka skips a topic's setting that it does not know, so its snapshots lack it. A node of ours that begins with
-such a snapshot would take unconditional appends to an event store. Kafka does keep every setting of a broker, and acts
-on none of a broker that is not there. So each such setting is written a second time, for the broker -1 and under the
-topic's id. That record gives the topic its setting where the first one is missing.
+Apache Kafka skips unknown topic configs, so its snapshots lack them. A Moldau node that starts from such a snapshot
+would accept unconditional appends to an event store. Kafka does keep every broker config, and ignores those of a broker
+that does not exist. So each config is also written for broker -1, under the topic's id. Replay restores the topic's
+config from that copy if it is missing.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from moldau.core.metadata.draft import ImageDraft
 from moldau.core.metadata.image import ClusterImage, ResourceType
 from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord, TopicRecord
 
-NOBODY = "-1"  # Kafka's controllers need a number here; no request can name this one
+NOBODY = "-1"  # Kafka's controllers need a number here; requests cannot name this one
 KIND = "spare"  # in the keys of `image.kept`
 
 
 def of(image: ClusterImage, records: Sequence[Record]) -> Iterator[ConfigRecord]:
-    """What goes with records that are decided over `image`, behind them."""
+    """The shadow records to append after `records`."""
     made: dict[str, bytes] = {}
     for record in records:
         if isinstance(record, TopicRecord):
@@ -37,7 +37,7 @@ def of(image: ClusterImage, records: Sequence[Record]) -> Iterator[ConfigRecord]
 
 
 def amends(image: ClusterImage) -> list[ConfigRecord]:
-    """What other controllers left undone: an earlier release wrote no copies, and Apache Kafka removes none."""
+    """Records that fix the copies: an earlier release wrote none, and Apache Kafka removes none."""
     wanted = {
         _name(image.topics_by_name[name].id, key): settings[key]
         for (kind, name), settings in image.configs.items()
@@ -49,17 +49,17 @@ def amends(image: ClusterImage) -> list[ConfigRecord]:
 
 
 def _is_own(record: ConfigRecord) -> bool:
-    """Whether it is a topic's setting that Apache Kafka does not know."""
+    """Whether this is a topic config that Apache Kafka does not know."""
     return record.resource_type == ResourceType.TOPIC and record.name.startswith(OURS)
 
 
 def is_spare(record: ConfigRecord) -> bool:
-    """Whether it is a copy, and no broker's setting."""
+    """Whether this is a shadow copy rather than a broker config."""
     return record.resource_type == ResourceType.BROKER and record.resource_name == NOBODY
 
 
 def replay(draft: ImageDraft, record: ConfigRecord) -> None:
-    """Keep a copy for snapshots, and give its topic the setting unless it has it."""
+    """Keep the copy for snapshots, and set the config on its topic if it is missing."""
     if record.value is None:
         draft.kept.discard((KIND, record.name))
         return

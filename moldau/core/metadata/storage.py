@@ -1,4 +1,4 @@
-"""The first start on a data directory: whose it is, and what its metadata begins with; later starts: is it ours.
+"""Formats new data directories, and checks that existing ones belong to this node and cluster.
 
     <metadata dir>/meta.properties             cluster id, node id, directory id (every log dir has one)
                     bootstrap.checkpoint       the features that the first leader writes to the log
@@ -6,10 +6,9 @@
                     __cluster_metadata-0/partition.metadata                            the topic's fixed id
                     __cluster_metadata-0/self-formatted                                if a starting node did it
 
-The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. These are the files that Apache Kafka's
-`kafka-storage format --standalone` leaves (Kafka adds partition.metadata at its first start, and has no
-self-formatted). Crash story: meta.properties
-comes last, and a directory that has none and nothing but the others is formatted again.
+The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. These are the files of Apache Kafka's
+`kafka-storage format --standalone` (Kafka adds partition.metadata at its first start, and has no self-formatted). Crash
+safety: meta.properties is written last, and a directory with only the other files is formatted again.
 """
 
 from __future__ import annotations
@@ -52,14 +51,14 @@ BOOTSTRAP_FILE = "bootstrap.checkpoint"
 METADATA_DIRECTORY = partition_directory(CLUSTER_METADATA, 0)
 
 _START = SnapshotId(0, 0)
-# What may lie in a directory that is not formatted yet; the quickstart keeps a broker's log and its own state there.
+# Files allowed in an unformatted directory; the quickstart keeps the broker's log and its own state there.
 _IGNORED = frozenset((LOCK_FILE, "lost+found", "broker.log", "broker.log.1", "quickstart.json"))
 
 
 class Identity(NamedTuple):
-    """Whose directories these are. The lists go by the order of the log dirs.
+    """The ids of a node's directories. The tuples are in the order of the log dirs.
 
-    A directory that cannot be used has zeros for an id, and its problem; the others have "".
+    An unusable directory has a zero id and a problem; the others have "" as their problem.
     """
 
     cluster_id: str
@@ -70,17 +69,16 @@ class Identity(NamedTuple):
 
 
 class LostDirectory(StorageError):
-    """The disk of one directory is at fault: the others go on without it."""
+    """One directory's disk has failed; the other directories stay usable."""
 
 
 class Formatter(NamedTuple):
-    """What formatting needs of the world. `endpoint` is where this node's controller is to be reached.
+    """The inputs of formatting.
 
-    None where this node does not begin a quorum of its own: the settings or other nodes say then who votes.
-    `voters`: with whom this node begins a quorum instead, directory ids included; all of them are formatted with the
-    same ones. `first`: what a new cluster knows beside its features, such as its first user. `levels`: those of its
-    features that are not the usual ones. `automatic`: a starting node formats, not an operator. `forbidden`: why the
-    metadata directory must not be formatted; empty if it may.
+    `endpoint`: this node's controller listener; None if it does not start a quorum of its own. `voters`: the initial
+    voters with their directory ids, the same on each of them. `first`: more bootstrap records, such as the first user.
+    `levels`: feature levels other than the defaults. `automatic`: a starting node formats, not an operator.
+    `forbidden`: why the metadata directory must not be formatted; empty if it may.
     """
 
     files: Files
@@ -94,7 +92,7 @@ class Formatter(NamedTuple):
     forbidden: str = ""
 
     def new_id(self, node_id: int, *, of_metadata: bool) -> bytes:
-        """A directory's id: that of a voter is known to the others already."""
+        """A new directory id. That of an initial voter's metadata directory is predefined."""
         known = [key.directory_id for key, _, _ in self.voters if key.id == node_id and of_metadata]
         return known[0] if known else random_uuid(self.random(16))
 
@@ -102,11 +100,11 @@ class Formatter(NamedTuple):
 def prepare(
     formatter: Formatter, directories: Sequence[str], node_id: int, cluster_id: str, metadata_directory: str = ""
 ) -> Identity:
-    """Check every log dir, format what is new. An empty `cluster_id` takes what is there, or a random one.
+    """Check every log dir and format the new ones. An empty `cluster_id` means the stored one, or a random one.
 
-    `metadata_directory` is the first of the directories if empty, and need not be one of them. Raises ConfigError
-    where a directory belongs to another node or cluster, StorageError where none can be used, or not the metadata's, or
-    where partitions would have to do without their metadata.
+    `metadata_directory` defaults to the first log dir, and need not be a log dir. Raises ConfigError if a directory
+    belongs to another node or cluster. Raises StorageError if the metadata directory or all log dirs are unusable, or
+    if there are partitions without metadata.
     """
     if cluster_id:
         _check_cluster_id(cluster_id)
@@ -130,7 +128,7 @@ def prepare(
     if not cluster_id and not owner and formatter.endpoint is None:
         raise ConfigError(
             f"{metadata_directory} is new, and this node belongs to a cluster of several: set moldau.cluster.id, the "
-            "same on every node (`moldau storage random-uuid` makes one)"
+            "same on every node (`moldau storage random-uuid` generates one)"
         )
     chosen = cluster_id or owner or uuid_text(random_uuid(formatter.random(16)))
     ids: dict[str, bytes] = {}
@@ -160,7 +158,7 @@ def prepare(
 
 
 def _check_owners(found: Mapping[str, MetaProperties | None], node_id: int, cluster_id: str, first: str) -> None:
-    """All of one node and cluster; and where anything is, the metadata is."""
+    """All directories must belong to this node and one cluster. If any is formatted, the metadata directory is."""
     owner = ""
     for path, meta in found.items():
         if meta is not None:
@@ -169,12 +167,12 @@ def _check_owners(found: Mapping[str, MetaProperties | None], node_id: int, clus
     if owner and found[first] is None:
         raise StorageError(
             f"{first} is new, but it would have to hold the metadata of cluster {owner}: name another "
-            "metadata.log.dir, or put it behind the others in log.dirs"
+            "metadata.log.dir, or put it after the others in log.dirs"
         )
 
 
 def _check_metadata(files: Files, found: Mapping[str, MetaProperties | None], first: str) -> None:
-    """An empty metadata log would make strays of all partitions that are there: it may only begin where none are."""
+    """An empty metadata log would turn all existing partitions into strays, so it is allowed only without any."""
     if found[first] is None or files.exists(f"{first}/{METADATA_DIRECTORY}"):
         return
     names = {path: files.list(path) for path, meta in found.items() if meta is not None}
@@ -187,15 +185,15 @@ def _check_metadata(files: Files, found: Mapping[str, MetaProperties | None], fi
         for name in inside:
             if parse_partition_directory(name) is not None:
                 raise StorageError(
-                    f"{path} holds {name}, but {first} no metadata that knows it: add the directory that has "
+                    f"{path} holds {name}, but {first} has no metadata for it: add the directory that has "
                     f"{METADATA_DIRECTORY} to log.dirs, before the others, or name it as metadata.log.dir"
                 )
 
 
 def read_bootstrap(files: Files, directory: str) -> list[Record]:
-    """What a cluster without metadata begins with, as the first log dir says; the default where it says nothing.
+    """The bootstrap records of a new cluster from bootstrap.checkpoint, or the defaults if it is missing.
 
-    Raises StorageError for a file that cannot be read, or is a newer release's.
+    Raises StorageError if the file is unreadable or from a newer release.
     """
     path = f"{directory}/{BOOTSTRAP_FILE}"
     if not files.exists(path):
@@ -208,7 +206,7 @@ def read_bootstrap(files: Files, directory: str) -> list[Record]:
 
 
 def _look(files: Files, path: str) -> MetaProperties | None:
-    """What a directory says of itself; None for a new one. Raises LostDirectory where the disk is at fault."""
+    """A directory's meta.properties; None if it is new. Raises LogDirFailure after a disk error."""
     try:
         files.make_directory(path)
         names = [name for name in files.list(path) if name not in _IGNORED]
@@ -223,7 +221,7 @@ def _look(files: Files, path: str) -> MetaProperties | None:
 
 
 def _check_empty(files: Files, path: str, names: list[str]) -> None:
-    """A directory with somebody's files in it is not taken over."""
+    """Never format a directory that holds other files."""
     left = [name for name in names if name not in (BOOTSTRAP_FILE, f"{META_FILE}.tmp", f"{BOOTSTRAP_FILE}.tmp")]
     if left == [METADATA_DIRECTORY]:
         inside = files.list(f"{path}/{METADATA_DIRECTORY}")

@@ -1,8 +1,7 @@
-"""Delegation tokens in the metadata (KIP-48): made, renewed, expired, found. Pure.
+"""Delegation tokens in the metadata (KIP-48): create, renew, expire, look up. Pure.
 
-A token is a public id and a secret that follows from it: HMAC-SHA512 of the id under `delegation.token.secret.key`.
-The records hold the id only, so the metadata alone lets nobody in. They are replayed and dumped by `kept.py`. The
-checks and their order are Kafka's.
+A token's secret is the HMAC-SHA512 of its public id under `delegation.token.secret.key`. The records hold only the id,
+so the metadata alone is not enough to authenticate. The checks and their order are Kafka's.
 """
 
 from __future__ import annotations
@@ -23,23 +22,22 @@ from moldau.core.protocol.stored.metadata import DelegationTokenRecord, RemoveDe
 KIND = "token"
 USER = "User:"
 
-# A token as the metadata has it.
 Token = DelegationTokenRecord
 
 
 class Terms(NamedTuple):
-    """What this cluster grants: the secret behind all tokens, and how long they last."""
+    """The cluster's `delegation.token.*` settings."""
 
     secret: str
     lifetime_max_ms: int
     renewal_ms: int
 
     def __repr__(self) -> str:
-        return f"Terms(lifetime_max_ms={self.lifetime_max_ms}, renewal_ms={self.renewal_ms})"
+        return f"{type(self).__name__}(lifetime_max_ms={self.lifetime_max_ms}, renewal_ms={self.renewal_ms})"
 
 
 class NewToken(NamedTuple):
-    """A token to be made; principals as Kafka writes them (`User:alice`). `lifetime_ms`: 0 or less for the longest."""
+    """A token to create. Principals look like `User:alice`; `lifetime_ms` <= 0 means the maximum."""
 
     owner: str
     requester: str
@@ -49,35 +47,33 @@ class NewToken(NamedTuple):
 
 @lru_cache(maxsize=16_384)
 def secret_of(key: str, token_id: str) -> bytes:
-    """The secret that belongs to a token's id."""
+    """A token's HMAC."""
     return hmac.digest(key.encode(), token_id.encode(), "sha512")
 
 
 def tokens(image: ClusterImage) -> Iterator[Token]:
-    """Every token there is, also those that are over and not yet removed."""
+    """All tokens, including expired ones that are not removed yet."""
     return (record for key, record in image.kept.items() if key[0] == KIND)
 
 
 def find(image: ClusterImage, token_id: str, now_ms: int) -> Token | None:
-    """The token of an id, unless it is over."""
+    """The token with this id, unless it has expired."""
     found: Token | None = image.kept.get((KIND, token_id))
     return None if found is None or is_over(found, now_ms) else found
 
 
 def is_over(token: Token, now_ms: int) -> bool:
-    """Whether a token's time has passed."""
     return min(token.max_timestamp, token.expiration_timestamp) < now_ms
 
 
 def concerns(token: Token, principal: str) -> bool:
-    """Whether somebody owns a token or may renew it."""
+    """Whether the principal owns the token or may renew it."""
     return principal == token.owner or principal in token.renewers
 
 
 def decide_creation(
     wanted: NewToken, terms: Terms, now_ms: int, random: RandomBytes
 ) -> Decision[DelegationTokenRecord | Refusal]:
-    """Make a token."""
     if not all(each.startswith(USER) for each in wanted.renewers):
         return Decision([], Refusal(ErrorCode.INVALID_PRINCIPAL_TYPE))
     lifetime_ms = min(terms.lifetime_max_ms, wanted.lifetime_ms) if wanted.lifetime_ms > 0 else terms.lifetime_max_ms
@@ -97,7 +93,7 @@ def decide_creation(
 def decide_renewal(
     image: ClusterImage, secret: bytes, principal: str, period_ms: int, terms: Terms, now_ms: int
 ) -> Decision[int | Refusal]:
-    """Have a token last longer; the answer is when it expires now. `period_ms`: 0 or less for the longest."""
+    """Renew a token; the result is its new expiry time. `period_ms` <= 0 means the maximum."""
     token = _changeable(image, secret, principal, terms)
     if isinstance(token, Refusal):
         return Decision([], token)
@@ -110,7 +106,7 @@ def decide_renewal(
 def decide_expiry(
     image: ClusterImage, secret: bytes, principal: str, period_ms: int, terms: Terms, now_ms: int
 ) -> Decision[int | Refusal]:
-    """Have a token expire after a while, or, with a negative one, be gone; the answer is when."""
+    """Expire a token after `period_ms`, or remove it if that is negative; the result is the expiry time."""
     token = _changeable(image, secret, principal, terms)
     if isinstance(token, Refusal):
         return Decision([], token)
@@ -122,18 +118,18 @@ def decide_expiry(
 
 
 def decide_removal(image: ClusterImage, now_ms: int) -> Decision[int]:
-    """Remove the tokens that are over; the answer is how many."""
+    """Remove expired tokens; the result is their number."""
     over = [RemoveDelegationTokenRecord(token_id=each.token_id) for each in tokens(image) if is_over(each, now_ms)]
     return Decision(list(over[:REMOVALS_MAX]), min(len(over), REMOVALS_MAX))
 
 
-REMOVALS_MAX = 1000  # of one append; the rest goes with the next
+REMOVALS_MAX = 1000  # per append
 
 
 def _changeable(image: ClusterImage, secret: bytes, principal: str, terms: Terms) -> DelegationTokenRecord | Refusal:
-    """The token behind a secret, if somebody may renew or expire it."""
+    """The token with this HMAC, if the principal may renew or expire it."""
     found = None
-    for token in tokens(image):  # each is looked at, so that the time it takes tells nothing of a secret
+    for token in tokens(image):  # no early exit, so that the timing reveals nothing
         if hmac.compare_digest(secret_of(terms.secret, token.token_id), secret):
             found = token
     if found is None:

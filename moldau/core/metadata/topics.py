@@ -1,7 +1,4 @@
-"""Topics and partitions: deletion, and the only code that changes them by replaying records. Pure.
-
-How a new topic is checked and placed is `creation.py`'s.
-"""
+"""DeleteTopics, and the replay of topic and partition records. Pure."""
 
 from __future__ import annotations
 
@@ -22,7 +19,7 @@ from moldau.core.protocol.stored.metadata import (
     TopicRecord,
 )
 
-# Records of one request: Kafka's bound on what takes effect at once.
+# Kafka's limit on the records of one atomic operation.
 OPERATIONS_MAX = 10_000
 
 _LEADER_STAYS = -2
@@ -37,7 +34,7 @@ class DoomedTopic(NamedTuple):
 
 
 class Deletion(NamedTuple):
-    """What became of one entry: a name and id as far as they are known, and the refusal, if any."""
+    """The result for one topic: its name and id as far as known, and the error, if any."""
 
     name: str | None
     id: bytes
@@ -47,7 +44,7 @@ class Deletion(NamedTuple):
 def decide_deletion(
     image: ClusterImage, doomed: Sequence[DoomedTopic], admit: Admit = unlimited
 ) -> Decision[list[Deletion]]:
-    """Delete topics; every name or id that was asked for is answered once."""
+    """Delete topics, with one result per requested name or id."""
     answers, wanted = _distinct(doomed)
     by_id: dict[bytes, int] = {}
     found: list[TopicImage | None] = []
@@ -73,7 +70,7 @@ def decide_deletion(
 
 
 def _distinct(doomed: Sequence[DoomedTopic]) -> tuple[list[Deletion], list[DoomedTopic]]:
-    """The refusals of entries that cannot be, and the entries that stand once."""
+    """Split a request into the results of invalid or duplicate entries, and the remaining entries."""
     refused: dict[DoomedTopic, str] = {}
     seen: dict[DoomedTopic, None] = {}
     for entry in doomed:
@@ -108,7 +105,7 @@ def _replay_partition(draft: ImageDraft, record: PartitionRecord) -> None:
     partitions = draft.topic(record.topic_id).partitions
     index = record.partition_id
     if not 0 <= index < OPERATIONS_MAX + len(partitions):
-        raise CorruptData(f"metadata makes partition {index} of a topic with {len(partitions)}")
+        raise CorruptData(f"metadata creates partition {index} of a topic with {len(partitions)}")
     if index >= len(partitions):
         partitions.extend([None] * (index + 1 - len(partitions)))
     directories = record.directories or [MIGRATING_DIRECTORY] * len(record.replicas)
@@ -130,12 +127,12 @@ def _replay_partition(draft: ImageDraft, record: PartitionRecord) -> None:
 def _open_partition(topic: OpenTopic, index: int) -> PartitionImage:
     partition = topic.partitions[index] if 0 <= index < len(topic.partitions) else None
     if partition is None:
-        raise CorruptData(f"metadata changes partition {index} of topic {topic.name}, which it never made")
+        raise CorruptData(f"metadata changes partition {index} of topic {topic.name}, which does not exist")
     return partition
 
 
 def changed(old: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
-    """The partition after a change. Whoever is named as leader, even the same one, leads in a new epoch."""
+    """The partition after a change. Naming a leader, even the same one, bumps the leader epoch."""
     led = record.leader != _LEADER_STAYS
     return PartitionImage(
         record.leader if led else old.leader,
@@ -193,7 +190,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 
 
 def dump(image: ClusterImage) -> Iterator[Record]:
-    """Records that make the image's topics again."""
+    """The snapshot records of the topics."""
     for topic in image.topics_by_id.values():
         yield TopicRecord(name=topic.name, topic_id=topic.id)
         for index, partition in enumerate(topic.partitions):

@@ -1,12 +1,10 @@
-"""Metadata as it is decided, appended, replayed and committed: the state machine behind the quorum.
+"""The quorum's state machine: appends decisions, replays records and publishes committed images.
 
     decide over `latest` -> append -> replay into the next `latest` -> ... agreed -> publish `image`, answer
 
-`latest` is what was appended, `image` what is committed; both are immutable, so taking back an append that failed is
-going back to the image before it: the same as loading what the log still holds, without reading it. An answer
-that changes nothing still waits for what it was decided over. Where another node leads, `image` follows by replay.
-
-What is decided never lives here.
+`latest` includes everything appended, `image` only what is committed. Both are immutable, so a failed append is rolled
+back by returning to an earlier image. A response that changes nothing still waits until the state it was based on is
+committed. While another node leads, `image` advances by replay.
 """
 
 from __future__ import annotations
@@ -35,16 +33,16 @@ A = TypeVar("A")
 # Called with the new and the old committed image.
 ImageListener = Callable[[ClusterImage, ClusterImage], None]
 
-# What has no timeout of its own waits this long for its commit.
+# The default timeout for a commit.
 WAIT_MS = 30_000
 
-RETRY_MS = 1000  # until the first records of a cluster are written again that could not be written
+RETRY_MS = 1000  # before a failed write of the bootstrap records is retried
 
 NOT_ACTIVE = Refusal(ErrorCode.NOT_CONTROLLER, "No controller appears to be active.")
 
 
 class _Waiting(NamedTuple):
-    """An answer that waits for `end` to be committed; `deadline_ms` is monotonic."""
+    """A response that waits for `end` to be committed; `deadline_ms` is monotonic."""
 
     end: int
     deadline_ms: int
@@ -60,10 +58,7 @@ class _Appended(NamedTuple):
 
 
 class MetadataWriter:
-    """Metadata's only writer on this node. Not for several threads.
-
-    `bootstrap`: what a cluster without any metadata begins with.
-    """
+    """The only writer of metadata on this node. Not thread-safe. `bootstrap`: the first records of a new cluster."""
 
     def __init__(self, quorum: QuorumDriver, cluster_id: str, bootstrap: Sequence[Record], clock: Clock) -> None:
         self.quorum = quorum
@@ -81,11 +76,11 @@ class MetadataWriter:
         self._waiting: deque[_Waiting] = deque()
         self._loader = Loader(self.image)
         self._loaded = False
-        self._begin_at_ms = 0  # when to see whether the cluster has its first records
-        self._aborted = -1  # behind the record that ends what the last leader left half done, until it is committed
+        self._begin_at_ms = 0  # when to check that the bootstrap records are written
+        self._aborted = -1  # the end offset of an uncommitted abort of the previous leader's transaction
 
     def load(self) -> None:
-        """Take in what is stored, once. Raises StorageError for metadata that cannot be carried on."""
+        """Load the stored metadata, once. Raises StorageError if it is unusable."""
         if self._loaded:
             return
         try:
@@ -99,7 +94,7 @@ class MetadataWriter:
         self._loaded = True
 
     def stored(self) -> ClusterImage:
-        """The image by everything that is stored, also by what nobody has called committed yet. Raises StorageError."""
+        """The image of everything stored, including uncommitted records. Raises StorageError."""
         loader = Loader(ClusterImage(cluster_id=self.image.cluster_id))
         try:
             for entry in self.quorum.recover():
@@ -110,7 +105,7 @@ class MetadataWriter:
         return loader.image()
 
     def take_part(self) -> None:
-        """Take part in the quorum. A lone voter leads when this returns. Raises StorageError."""
+        """Join the quorum. The only voter is leader when this returns. Raises StorageError."""
         self.load()
         self.quorum.start()
 
@@ -119,7 +114,7 @@ class MetadataWriter:
     def submit(
         self, decision: Decision[A], timeout_ms: int = WAIT_MS, then: Callable[[A], None] | None = None
     ) -> Pending[A | Refusal]:
-        """Carry out a decision over `latest`; its answer comes when that is committed, after `then` heard it."""
+        """Append a decision made on `latest`. After the commit, call `then` and complete with its response."""
         pending: Pending[A | Refusal] = Pending()
         outcome = self.append(decision.records) if decision.records or not self.active else None
         if outcome is not None:
@@ -135,13 +130,13 @@ class MetadataWriter:
         return pending
 
     def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
-        """A decision about a whole that is refused, or true once it is committed."""
+        """Submit a decision whose result is a rejection, or True once it is committed."""
         answer: Pending[Refusal | bool] = Pending()
         self.submit(Decision(decision.records, decision.answer or True)).then(answer.complete)
         return answer
 
     def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:
-        """Carry out decisions that take effect one after the other; the first refusal ends it."""
+        """Append decisions one by one, and stop at the first failure."""
         for decision in decisions:
             refused = self.append(decision.records)
             if refused is not None:
@@ -159,7 +154,7 @@ class MetadataWriter:
         return pending
 
     def append(self, new: Sequence[Record]) -> Refusal | None:
-        """Append records that take effect together, and replay them."""
+        """Append records atomically, and replay them into `latest`."""
         if not self.active:
             return self._not_active()
         new = [*new, *spares.of(self.latest, new)]
@@ -179,20 +174,20 @@ class MetadataWriter:
         return None
 
     def _not_active(self) -> Refusal:
-        """Why nothing is decided here, in Kafka's words."""
+        """NOT_CONTROLLER with Kafka's message."""
         leader = self.quorum.leader_id
         text = f"The active controller appears to be node {leader}." if leader >= 0 else NOT_ACTIVE.message
         return NOT_ACTIVE._replace(message=text)
 
     def wait(self, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int = WAIT_MS) -> None:
-        """Answer when all that was appended by now is committed: at once if it is."""
+        """Call `answer` once everything appended so far is committed, possibly at once."""
         if self._appended:
             self._wait_for(self._appended[-1].end, answer, refuse, timeout_ms)
         else:
             answer()
 
     def agreed(self) -> Pending[Refusal | bool]:
-        """True when all of the log is committed, also what the quorum wrote for itself."""
+        """True once the whole log is committed, including the quorum's control records."""
         pending: Pending[Refusal | bool] = Pending()
         end = self.quorum.end_offset
         if end > self.quorum.high_watermark:
@@ -207,10 +202,7 @@ class MetadataWriter:
         self._waiting.append(_Waiting(end, self._clock.monotonic_ms() + timeout_ms, answer, refuse))
 
     def tick(self) -> None:
-        """Answer REQUEST_TIMED_OUT where a commit took too long; it may still come. To be called now and then.
-
-        What a new cluster begins with is written again if the disk did not take it.
-        """
+        """Time out responses whose commit is late (it may still happen), and retry a failed bootstrap write."""
         now = self._clock.monotonic_ms()
         if self.active and now >= self._begin_at_ms:
             self._begin_cluster()
@@ -220,15 +212,15 @@ class MetadataWriter:
             for waiting in late:
                 waiting.refuse(Refusal(ErrorCode.REQUEST_TIMED_OUT))
 
-    # --- what the quorum says --------------------------------------------------------------------------------------
+    # --- the quorum's callbacks ------------------------------------------------------------------------------------
 
     def restore(self, entries: Iterator[Entry]) -> None:
-        """Begin anew with what a snapshot holds."""
+        """Replace the state with a snapshot."""
         self._loader = Loader(ClusterImage(cluster_id=self.image.cluster_id))
         self.replay(entries)
 
     def replay(self, entries: Iterable[Entry]) -> None:
-        """Take in what is committed, and publish it; before the start is over, with the epoch that begins then."""
+        """Replay committed entries and publish the image. While loading, publishing waits for the new epoch."""
         for entry in entries:
             values = [records.decode(value) for value in entry.values]
             self._loader.replay(values, entry.last_offset, entry.epoch, entry.timestamp_ms)
@@ -238,15 +230,15 @@ class MetadataWriter:
             self._take_snapshot_when_due()
 
     def _image_so_far(self) -> ClusterImage:
-        """The image as of the last entry; the next ones go on from it."""
+        """The image as of the last entry. Replay continues from it."""
         image = self._loader.image()
         self._loader = Loader(image, self._loader.transaction)
         return image
 
     def lead(self, epoch: int) -> None:
-        """Decide from now on. What the last leader left half done is ended first."""
+        """Become the active controller. The previous leader's open transaction is aborted first."""
         log.debug("the active controller of epoch %d is this node", epoch)
-        if self.latest is not self.image:  # what was stored is published with the epoch that begins now
+        if self.latest is not self.image:  # the loaded metadata is published when this epoch is committed
             self._appended.append(_Appended(self.quorum.end_offset, self.latest))
         self.active = True
         refused: Refusal | None = None
@@ -255,25 +247,25 @@ class MetadataWriter:
         if refused is None:
             refused = self._begin_cluster() or self.append_all(leadership.in_chunks(spares.amends(self.latest)))
         if refused is not None:
-            log.error("the metadata log takes nothing: %s", refused.message or refused.code.name)
+            log.error("cannot append to the metadata log: %s", refused.message or refused.code.name)
         self.on_lead()
 
     def _begin_cluster(self) -> Refusal | None:
-        """Append what a cluster without any metadata begins with."""
+        """Append the bootstrap records if the cluster is new."""
         self._begin_at_ms = self._clock.monotonic_ms() + RETRY_MS
         if features.METADATA_VERSION in self.latest.features or not self._bootstrap:
             return None
         return self.append(self._bootstrap)
 
     def follow(self, epoch: int, leader_id: int) -> None:
-        """Go back to what is committed, and refuse those who wait for more."""
+        """Roll back to the committed image, and fail all waiting responses."""
         log.debug("the active controller of epoch %d is %s", epoch, leader_id if leader_id >= 0 else "not known")
         if not self.active:
-            if self.latest is not self.image:  # what the start found
+            if self.latest is not self.image:  # loaded, and not published yet
                 self._publish(self.latest)
             return
         self.active = False
-        self.unclean_elections = 0  # that this node decided
+        self.unclean_elections = 0
         self._appended.clear()
         self.latest = self.image
         self._loader = Loader(self.image, self._loader.transaction)
@@ -289,7 +281,7 @@ class MetadataWriter:
             listener(image, old)
 
     def committed(self, offset: int) -> None:
-        """Publish the image as of `offset`, then answer those who waited for it."""
+        """Publish the image as of `offset`, then complete the responses that waited for it."""
         newest: ClusterImage | None = None
         while self._appended and self._appended[0].end <= offset:
             newest = self._appended.popleft().image
@@ -302,7 +294,7 @@ class MetadataWriter:
         self._take_snapshot_when_due()
 
     def failed(self, end_offset: int) -> None:
-        """Go back to what the log still holds, and refuse those who waited for more."""
+        """Roll back to what the log still holds, and fail the responses that waited for more."""
         while self._appended and self._appended[-1].end > end_offset:
             self._appended.pop()
         self.latest = self._appended[-1].image if self._appended else self.image
@@ -314,15 +306,15 @@ class MetadataWriter:
         for waiting in refused:
             waiting.refuse(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
         if len(self.quorum.voters.ids) > 2:  # the others are a majority
-            # It could not even fence a broker, and no other voter takes its place as long as it answers.
+            # Resign: this controller cannot even fence a broker, and is not replaced while it responds to fetches.
             self.quorum.host.defer(self.quorum.resign)
 
     def _take_snapshot_when_due(self) -> None:
-        if self.quorum.snapshot_due and not self._loader.in_transaction:  # what is held back would be missing
+        if self.quorum.snapshot_due and not self._loader.in_transaction:  # it would lack the open transaction
             image = self.image
             values = (records.encode(record) for record in dump(image))
             self.quorum.take_snapshot(SnapshotId(image.offset + 1, image.epoch), values, image.timestamp_ms)
 
 
 def _nobody() -> None:
-    """Nobody wants to know."""
+    """The default callback."""

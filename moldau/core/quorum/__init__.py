@@ -1,1 +1,1 @@
-"""KRaft: the consensus that orders metadata. A pure step says what to do, a driver does it on a log."""
+"""KRaft, the consensus on the metadata log: a pure state machine, and a driver that does its I/O."""

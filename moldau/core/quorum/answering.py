@@ -1,6 +1,6 @@
-"""What this replica of the metadata log answers to others: votes, news of leaders, fetches.
+"""Handles other replicas' requests: Vote, BeginQuorumEpoch, EndQuorumEpoch, Fetch and FetchSnapshot.
 
-An answer leaves only after `settle`: a vote is on the disk before anybody hears of it.
+A response is sent only after `process_ready`, so a vote is on disk before anyone learns of it.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ log = logging.getLogger("moldau.quorum")
 
 NO_WATERMARK = -1
 
-# A replica that is silent for so long does not go on with the snapshot that it began to read. It writes one to its disk
-# before it asks for the log behind it.
+# A replica that is silent for this long has abandoned its snapshot download. It needs time to write the snapshot to
+# disk before it fetches the log after it.
 READER_MS = 60_000
-READERS_MAX = 1000  # others may have to begin anew
+READERS_MAX = 1000  # further replicas may have to restart their download
 
 
 class _Waiting(NamedTuple):
-    """A fetch for which there is nothing yet."""
+    """A fetch that waits for data."""
 
     request: FetchRequest
     version: int
@@ -56,15 +56,13 @@ class _Waiting(NamedTuple):
 
 
 class _Reader(NamedTuple):
-    """A replica that catches up: the snapshot it began with, and when it asked last."""
+    """A replica that is catching up: the snapshot that it downloads, and the time of its last request."""
 
     id: SnapshotId
     heard_ms: int
 
 
 class Answers:
-    """See the module."""
-
     def __init__(self, driver: QuorumDriver) -> None:
         self._driver = driver
         self.waiting: list[_Waiting] = []
@@ -79,7 +77,7 @@ class Answers:
         }
 
     def answer(self, request: Any, version: int, listener: str) -> Any:
-        """The answer, or a `Pending`. A request about another cluster or topic is refused as a whole."""
+        """The response, or a `Pending`. A request for another cluster or topic gets a top-level error."""
         own = self._driver.nodes.cluster_id
         kind = type(request)
         if own and self._is_claim(request, own):
@@ -154,7 +152,7 @@ class Answers:
         return wire.ended(code, driver.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
 
     def _is_meant(self, id: int, directory_id: bytes) -> bool:
-        """Whether a request was sent to this voter, and not to who had its address before."""
+        """Whether a request is addressed to this voter, and not to an earlier one at the same address."""
         return id < 0 or ReplicaKey(id, directory_id).matches(self._driver.me)
 
     # --- fetches -----------------------------------------------------------------------------------------------------
@@ -162,18 +160,18 @@ class Answers:
     def _fetch(self, request: FetchRequest, _asked: FetchPartition, version: int, listener: str) -> Any:
         self._was_fetched = True
         answer = self._read(request, version, listener)
-        self._driver.settle()  # what this replica has may be what a majority lacked
+        self._driver.settle()  # this fetch may complete a majority
         if request.max_wait_ms <= 0 or self._says_something(request, answer):
             return answer
         waiting: Pending[FetchResponse] = Pending()
         place = _Waiting(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
         waiting.on_abandoned = lambda: self.waiting.remove(place) if place in self.waiting else None
         self.waiting.append(place)
-        self._driver.settle()  # for the alarm
+        self._driver.settle()  # sets the timer
         return waiting
 
     def _read(self, request: FetchRequest, version: int, listener: str) -> FetchResponse:
-        """What can be said now. Who asks for an offset has everything below it on its disk."""
+        """The response as of now. The fetching replica has everything below its fetch offset on disk."""
         driver = self._driver
         asked: FetchPartition = request.topics[0].partitions[0]
         replica_id = request.replica_state.replica_id if request.replica_id < 0 else request.replica_id
@@ -198,14 +196,14 @@ class Answers:
         return wire.fetched(answer, driver.leadership.as_told_to(replica_id), listener, version)
 
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
-        """Records; or where the replica's log parts from this one; or the snapshot that it needs first."""
+        """Fill in records, or the diverging epoch, or the snapshot that the replica needs first."""
         driver = self._driver
         own, newest, oldest = driver.log, driver.snapshot, driver.oldest
         offset, epoch = asked.fetch_offset, asked.last_fetched_epoch
         if newest is not None and oldest is not None and newest.offset > 0:
             if epoch > newest.epoch and 0 < offset <= own.start_offset:
-                # Its end was never committed. It has to go first: a log of a newer epoch is not replaced by a snapshot,
-                # and Apache Kafka's process ends on one that replaces nothing.
+                # Its tail was never committed and must be truncated first. A snapshot does not replace a log with a
+                # newer epoch, and Apache Kafka crashes on a snapshot that replaces nothing.
                 answer.diverging_epoch = fetch.EpochEndOffset(newest.epoch, newest.offset)
                 return
             outdated = offset < own.start_offset or (epoch < oldest.epoch and offset <= oldest.offset)
@@ -229,7 +227,7 @@ class Answers:
         answer.records = b"".join(found)
 
     def _says_something(self, request: FetchRequest, answer: FetchResponse) -> bool:
-        """Whether an answer is worth sending before the replica's time to wait is up."""
+        """Whether a response should be sent before the fetch's max wait is over."""
         partition: PartitionData = answer.responses[0].partitions[0]
         cut = partition.diverging_epoch.epoch >= 0 or partition.snapshot_id.epoch >= 0
         news = request.topics[0].partitions[0].high_watermark < partition.high_watermark
@@ -269,7 +267,7 @@ class Answers:
         return ErrorCode.NONE
 
     def _reads_log(self, key: ReplicaKey, offset: int) -> None:
-        """It has its snapshot, and catches up with the newest one by the log."""
+        """The replica has its snapshot, and is fetching the log up to the newest snapshot."""
         newest, reader = self._driver.snapshot, self._readers[key]
         if newest is None or offset >= newest.offset:
             del self._readers[key]
@@ -277,31 +275,31 @@ class Answers:
             self._readers[key] = reader._replace(heard_ms=self._now_ms())
 
     def still_read(self) -> set[SnapshotId]:
-        """The snapshots that replicas catch up from. They stay, and so does the log behind them."""
+        """The snapshots that replicas are catching up from. They and the log after them must be kept."""
         least_ms = self._now_ms() - READER_MS
         self._readers = {key: each for key, each in self._readers.items() if each.heard_ms > least_ms}
         return {each.id for each in self._readers.values()}
 
-    # --- fetches that wait -------------------------------------------------------------------------------------------
+    # --- delayed fetches ---------------------------------------------------------------------------------------------
 
     @property
     def deadline_ms(self) -> int:
-        """When the first fetch has waited long enough."""
+        """The earliest deadline of a delayed fetch."""
         return min((each.deadline_ms for each in self.waiting), default=NEVER_MS)
 
     def tick(self, now_ms: int) -> None:
-        """Answer those who have waited long enough, with what there is."""
+        """Complete the fetches whose max wait is over."""
         if any(each.deadline_ms <= now_ms for each in self.waiting):
             self._wake(lambda each, _answer: each.deadline_ms <= now_ms)
 
     def news(self) -> None:
-        """More is written or committed, or this replica leads no longer."""
+        """Complete delayed fetches after a write, a commit or a loss of leadership."""
         if self.waiting:
             self._wake(lambda each, answer: self._says_something(each.request, answer))
 
     def _wake(self, is_ready: Callable[[_Waiting, FetchResponse], bool]) -> None:
         for each in list(self.waiting):
-            if each in self.waiting:  # an answer may have been abandoned by what another one led to
+            if each in self.waiting:  # completing one fetch may have cancelled another
                 answer = self._read(each.request, each.version, each.listener)
                 if is_ready(each, answer):
                     self.waiting.remove(each)
@@ -312,7 +310,7 @@ class Answers:
 
 
 def _valid_vote(_request: VoteRequest, asked: AskedVote) -> bool:
-    """A candidate never saw a leader of its epoch; who asks for a pre-vote may have."""
+    """A candidate has no records of its own epoch; a replica that asks for a pre-vote may have."""
     latest = asked.replica_epoch if asked.pre_vote else asked.replica_epoch - 1
     return asked.replica_id >= 0 and asked.last_offset >= 0 and 0 <= asked.last_offset_epoch <= latest
 

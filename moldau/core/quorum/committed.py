@@ -1,11 +1,11 @@
-"""What a replica knows to be committed in its metadata log, also after a restart.
+"""The offset up to which a replica knows its metadata log to be committed, also after a restart.
 
 Raft lets a follower truncate whatever the leader lacks, because a majority never forgets. Voters that lost their disks
 do forget: they start another log, with the same epochs and offsets. So a follower compares its last committed batch
 with that of each new leader, and never truncates below it.
 
-The file `committed-offset` beside the log holds "OFFSET EPOCH": the end of what was committed, and the epoch of its
-last batch. Crash story: it is replaced as a whole, at most once a second. It is a lower bound, and is ignored if it is
+The file `committed-offset` beside the log holds "OFFSET EPOCH": the committed end offset and the epoch of its last
+batch. Crash safety: it is replaced atomically, at most once a second. It is a lower bound, and is ignored if it is
 missing, unreadable or does not match the log.
 """
 
@@ -30,7 +30,7 @@ WRITE_INTERVAL_MS = 1000
 
 
 class Anchor(NamedTuple):
-    """A committed batch that every rightful leader has. `before`: the log's end without it."""
+    """A committed batch that every legitimate leader has. `before` is the log end just before it."""
 
     before: LogEnd
     batch: bytes
@@ -42,7 +42,7 @@ class CommittedOffset:
     def __init__(self, driver: QuorumDriver, directory: str) -> None:
         self._driver = driver
         self._path = f"{directory}/{FILE}"
-        self._loaded = 0  # by the file and the log, at the start
+        self._loaded = 0  # from the file and the log, at startup
         self._epoch_opened = 0
         self._written = 0
         self._writing = False
@@ -52,7 +52,7 @@ class CommittedOffset:
         return max(self._loaded, self._driver.high_watermark)
 
     def scan(self, batch: bytes) -> None:
-        """Take in a stored batch, in the log's order. This covers directories without the file, such as backups.
+        """Examine a stored batch, in log order. This covers directories without the file, such as backups.
 
         A leader of several voters appends data only after the batch that opens its epoch is committed.
         """
@@ -82,7 +82,7 @@ class CommittedOffset:
             self._written = offset
 
     def advanced(self) -> None:
-        """The high watermark moved. A lone voter follows nobody, so it needs no file."""
+        """Save the new high watermark. The only voter never follows, so it needs no file."""
         driver = self._driver
         offset = min(driver.high_watermark, driver.log.synced_offset)
         if self._writing or driver.retired or driver.raft.alone:

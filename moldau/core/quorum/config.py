@@ -1,4 +1,4 @@
-"""The settings of a node's replica of the metadata log."""
+"""Configuration of the metadata log and its quorum."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ LEAST_WAIT_MS = 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuorumConfig:
-    """How the metadata log is kept, and how long its replicas wait for each other."""
-
     snapshot_bytes: int = option(
         "metadata.log.max.record.bytes.between.snapshots",
         20 * MIB,
@@ -55,7 +53,7 @@ class QuorumConfig:
         2000,
         at_least=1,
         at_most=INT_MAX,
-        doc="How long a controller waits for the answer to a request to another controller.",
+        doc="How long a controller waits for the response to a request to another controller.",
     )
     retry_backoff_ms: int = option(
         "controller.quorum.retry.backoff.ms",
@@ -90,14 +88,14 @@ class QuorumConfig:
     auto_join: bool = option(
         "controller.quorum.auto.join.enable",
         False,
-        doc="Whether a controller that is no voter becomes one by itself. It needs kraft.version 1.",
+        doc="Whether a controller that is not a voter adds itself to the quorum. It needs kraft.version 1.",
     )
 
     def log_config(self) -> LogConfig:
-        """The options of the metadata log: snapshots shorten it, never age or size."""
+        """The config of the metadata log: only snapshots shorten it, never retention."""
         return LogConfig(segment_bytes=self.segment_bytes, retention_ms=-1, retention_bytes=-1)
 
     def timing(self) -> Timing:
-        """How long replicas wait for each other. Kafka allows no wait at all, which would only keep them busy."""
+        """The quorum's timeouts. Kafka allows 0, which would cause busy loops, so they have a minimum."""
         waits = (self.election_timeout_ms, self.fetch_timeout_ms, self.election_backoff_max_ms, self.retry_backoff_ms)
         return Timing(*(max(wait_ms, LEAST_WAIT_MS) for wait_ms in waits))

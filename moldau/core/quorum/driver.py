@@ -1,10 +1,7 @@
-"""Carries out what `raft.py` decides: on the `__cluster_metadata` log, the snapshots beside it and `quorum-state`.
+"""Does the I/O of the Raft state machine: the `__cluster_metadata` log, its snapshots and `quorum-state`.
 
-What the entries mean is the state machine's (core.metadata). It hears only of what is committed: of entries below the
-high watermark, which a majority of the voters has on its disks.
-
-Lives here: loading, leading, committing, snapshots. What other replicas ask is answered in `answering.py`; how this one
-follows another is in `following.py`.
+Loads the log, leads, commits and takes snapshots. The `StateMachine` interprets the entries, and sees only those below
+the high watermark, which a majority of the voters has on disk.
 """
 
 from __future__ import annotations
@@ -54,7 +51,7 @@ __all__ = ["METADATA_TOPIC_ID", "Host", "KnownNodes", "QuorumConfig", "QuorumDri
 
 log = logging.getLogger("moldau.quorum")
 
-# What another leader committed is given to the state machine in pieces of about this size, one a loop turn.
+# Entries that another leader committed are replayed in slices of about this size, one per loop iteration.
 SLICE_BYTES = 256 * KIB
 
 METADATA_TOPIC_ID = wire.TOPIC_ID
@@ -63,7 +60,7 @@ _OFFSET_BYTES = 8  # a batch begins with its offset, which the log gives it
 
 
 class QuorumDriver:
-    """One replica of the metadata log. `load` first; then `start`; the state machine may `append` while it leads."""
+    """Runs one replica. Call `load`, then `start`; the state machine may `append` while it leads."""
 
     def __init__(
         self,
@@ -83,8 +80,8 @@ class QuorumDriver:
         self._directory = directory
         self.snapshots = SnapshotStore(host.files, directory)
         self.snapshot: SnapshotId | None = None  # the newest one
-        self.oldest: SnapshotId | None = None  # where the log begins: the same, unless others still need an older one
-        # Who is to ask others for the leader knows no voters before it has heard of them.
+        self.oldest: SnapshotId | None = None  # where the log starts: older, if replicas still download that one
+        # A node with only bootstrap servers learns the voters from the leader.
         first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
         self.history = VoterHistory(VoterSet(first, STATIC_VOTERS))
         self.raft = self._make_raft(ElectionState())
@@ -94,23 +91,23 @@ class QuorumDriver:
         self._fetcher = Fetcher(self)
         self.membership = Membership(self)
         self._machine: StateMachine | None = None
-        self._leading = False  # the state machine was told so
-        self._told = Leadership(-1, -1)  # whom the state machine follows, as far as it was told
+        self._leading = False  # `StateMachine.lead` was called
+        self._told = Leadership(-1, -1)  # the leadership last reported to the state machine
         self._applied = 0  # the state machine has everything below
         self._replaying = False
-        self._leader_watermark = 0  # what a leader said is committed; this log may lack some of it
+        self._leader_watermark = 0  # the leader's high watermark; this log may end below it
         self._alarm_ms = NEVER_MS
         self.retired = False
-        # Whether the node may become a voter by itself: who cannot stay would take a vote with it when it stops.
+        # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
         self.may_join: Callable[[], bool] = _always
-        self.forgetful = False  # its vote could not be written, or it halted: it says nothing more, and the node ends
+        self.forgetful = False  # halted, or a vote could not be written: it stops responding and exits
         self._snapshots_taken = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
-        self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, how many entries, when
+        self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
         self.appended = Recent()  # entries
-        self.commit_ms = Recent()  # how long an entry took from its append until it was agreed
+        self.commit_ms = Recent()  # time from append to commit
 
     def _prepare_log(self) -> None:
-        self.log.topic_id = METADATA_TOPIC_ID  # a directory that Apache Kafka formatted has no file that says so yet
+        self.log.topic_id = METADATA_TOPIC_ID  # a directory that Apache Kafka formatted has no partition.metadata yet
         self.log.reconfigure(self.config.log_config())
 
     def _make_raft(self, stored: ElectionState) -> Raft:
@@ -118,11 +115,11 @@ class QuorumDriver:
         return Raft(self.me, self.voters, stored, self.log_end, host.random, config.timing(), self.nodes.endpoints)
 
     def log_end(self) -> LogEnd:
-        """The epoch of the last entry, and the offset behind it."""
+        """The epoch of the last entry, and the log end offset."""
         epoch = self.snapshot.epoch if self.snapshot is not None else 0
         return LogEnd(max(self.log.leader_epochs.latest, epoch), self.log.end_offset)
 
-    # --- to be looked at ---------------------------------------------------------------------------------------------
+    # --- state -------------------------------------------------------------------------------------------------------
 
     @property
     def epoch(self) -> int:
@@ -131,17 +128,17 @@ class QuorumDriver:
 
     @property
     def leader_id(self) -> int:
-        """Who leads, or -1."""
+        """The leader's id, or -1."""
         return -1 if self.raft.role is Role.RESIGNED else self.raft.leader_id
 
     @property
     def leading(self) -> bool:
-        """Whether the state machine decides here."""
+        """Whether the state machine may append."""
         return self._leading
 
     @property
     def leadership(self) -> Leadership:
-        """Who leads in which epoch, and where."""
+        """The current epoch, its leader and the leader's endpoints."""
         return Leadership(self.raft.epoch, self.raft.leader_id, self.raft.leader_endpoints)
 
     @property
@@ -156,15 +153,15 @@ class QuorumDriver:
 
     @property
     def voters(self) -> VoterSet:
-        """Who votes."""
+        """The latest voter set, committed or not."""
         return self.history.latest
 
     # --- start -------------------------------------------------------------------------------------------------------
 
     def load(self, machine: StateMachine) -> None:
-        """Give the state machine what is stored and known to be committed: all of it, for a lone voter.
+        """Replay what is stored and known to be committed; for the only voter, that is everything.
 
-        Raises StorageError for a directory that cannot be carried on, and what the state machine raises.
+        Raises StorageError for an unusable directory, and whatever the state machine raises.
         """
         self._machine = machine
         self._load_self_formatted()
@@ -185,8 +182,7 @@ class QuorumDriver:
     def recover(self) -> Iterator[Entry]:
         """Everything stored, in order: the newest snapshot, then the log after it.
 
-        A snapshot's entries all carry the offset and epoch that the snapshot is of. Raises StorageError for a
-        directory that cannot be carried on.
+        A snapshot's entries all carry the snapshot's offset and epoch. Raises StorageError for an unusable directory.
         """
         self.snapshot = self.snapshots.newest()
         if self.snapshot is not None:
@@ -194,10 +190,7 @@ class QuorumDriver:
         yield from self._stored_log()
 
     def start(self) -> None:
-        """Take up this node's part in the quorum; a lone voter leads when this returns.
-
-        Raises StorageError where its vote cannot be written.
-        """
+        """Join the quorum; the only voter is leader when this returns. Raises StorageError if it cannot vote."""
         self.log.listener = self
         self._count_voters()
         self.raft.start(self._now_ms())
@@ -210,19 +203,19 @@ class QuorumDriver:
     # --- appending ---------------------------------------------------------------------------------------------------
 
     def append(self, values: Sequence[bytes]) -> int | Refusal:
-        """Append entries that take effect together; returns the log's new end. They count when committed."""
+        """Append entries atomically, and return the new log end offset."""
         if not self._leading:
             return Refusal(ErrorCode.NOT_CONTROLLER, "this node does not lead the metadata quorum")
         progress = self.raft.progress
         if progress is not None and self.log.end_offset <= progress.epoch_start:
             try:
-                self._open_epoch([self.me.id])  # a lone voter leads on where the disk did not take that
+                self._open_epoch([self.me.id])  # the only voter stays leader even if that write failed
             except StorageError as error:
                 return Refusal(ErrorCode.KAFKA_STORAGE_ERROR, str(error))
         return self._append(data_batch(values, 0, self.epoch, self.host.clock.wall_ms()), len(values))
 
     def append_control(self, records: Sequence[tuple[ControlType, Any]]) -> int | Refusal:
-        """Append records of the quorum itself, as its leader; voters among them count from now on."""
+        """Append control records as leader. A new voter set takes effect at once."""
         batch = control_batch(records, 0, self.epoch, self.host.clock.wall_ms())
         outcome = self._append(batch, len(records))
         if isinstance(outcome, int):
@@ -235,7 +228,7 @@ class QuorumDriver:
         self.settle()
 
     def retire(self) -> None:
-        """This node is about to stop: let another voter lead, and do nothing more than answer."""
+        """Before shutdown: resign, and from now on only respond to requests."""
         self.resign()
         self.retired = True
 
@@ -271,9 +264,9 @@ class QuorumDriver:
         return self._snapshots_taken.due
 
     def take_snapshot(self, id: SnapshotId, values: Iterator[bytes], timestamp_ms: int) -> None:
-        """Write a snapshot of committed state, some records a loop turn, then shorten the log.
+        """Write a snapshot of committed state, one batch per loop iteration, then delete the log before it.
 
-        `values` must not change while this runs. Failures are logged and tried again after as many bytes.
+        `values` must not change meanwhile. A failure is logged, and retried when the next snapshot is due.
         """
         if id.offset > self.high_watermark:
             raise InvariantBroken(f"a snapshot at {id.offset} is beyond what is committed, {self.high_watermark}")
@@ -292,13 +285,10 @@ class QuorumDriver:
         log.info("snapshot %s written", id.file)
 
     def install_snapshot(self, id: SnapshotId, content: bytes) -> None:
-        """Begin anew with the leader's snapshot, which is on the disk: it replaces the log.
-
-        Raises OSError, CorruptData.
-        """
+        """Replace the log with the leader's snapshot, which is already on disk. Raises OSError, CorruptData."""
         renew = self.host.renew
         if renew is None:
-            raise InvariantBroken("this node has nothing that renews its metadata log")
+            raise InvariantBroken("this node cannot recreate its metadata log")
         self.log.listener = None
         self.log = renew(id.offset)
         self.log.listener = self
@@ -318,10 +308,10 @@ class QuorumDriver:
         self.raft.follow_watermark(id.offset)
         self._count_voters()
 
-    # --- the log's calls (`core.log.listener`) -----------------------------------------------------------------------
+    # --- LogListener -------------------------------------------------------------------------------------------------
 
     def on_written(self) -> None:
-        """Followers may have it, before it is on this disk."""
+        """Followers may fetch it before it is synced here."""
         self._answers.news()
 
     def on_synced(self) -> None:
@@ -331,10 +321,10 @@ class QuorumDriver:
         self.settle()
 
     def on_start_moved(self) -> None:
-        """We moved it ourselves, behind a snapshot."""
+        """Only this driver moves it, after a snapshot."""
 
     def on_failed(self, error: ErrorCode) -> None:
-        """The log goes on from what it still holds. Nobody has seen the rest: only what is written is given away."""
+        """Continue from what the log still holds. No replica has seen the rest: only written batches are served."""
         log.error("the metadata log failed: %s", error.name)
         self._uncommitted.clear()
         self.truncated()
@@ -348,16 +338,16 @@ class QuorumDriver:
         self.settle()
 
     def _cannot_lead(self) -> None:
-        """The batch that opens this epoch could not be written: others may be able to."""
+        """The batch that opens this epoch could not be written; another voter may be able to lead."""
         if not self.voters.is_alone(self.me):
             self.resign()
         elif not self._leading:
             self.host.after(self.config.election_timeout_ms, partial(self._open_again, self.epoch))
 
-    # --- what the step says ------------------------------------------------------------------------------------------
+    # --- the Raft state machine's output -----------------------------------------------------------------------------
 
     def settle(self) -> None:
-        """Carry out what the step says. A vote that cannot be kept must not be given: then the node ends."""
+        """Execute the Raft state machine's pending actions. If a vote cannot be stored, the node exits."""
         if self.forgetful:
             return
         try:
@@ -374,7 +364,7 @@ class QuorumDriver:
         self._set_alarm()
 
     def _carry_out(self, ready: Ready) -> None:
-        """In the order that `raft.py` states."""
+        """The order matters: see `Raft`'s module."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
             self.host.files.write_file(f"{self._directory}/{election.FILE}", election.encode(ready.election))
@@ -417,7 +407,7 @@ class QuorumDriver:
         self._answers.news()
 
     def _replay(self) -> None:
-        """Give the state machine what was committed while it did not lead, some of it in each loop turn."""
+        """Replay what was committed while this node did not lead, one slice per loop iteration."""
         self._replaying = False
         if self._leading or self._machine is None:
             return
@@ -446,9 +436,9 @@ class QuorumDriver:
         return entries
 
     def _take_office(self) -> None:
-        """Let the state machine lead, once it has everything that earlier leaders committed.
+        """Let the state machine lead once it has replayed everything that earlier leaders committed.
 
-        All that a lone voter has stored is committed. Others know it when the batch that opened their epoch is.
+        For the only voter that is all it has stored. Others know it once the first batch of their epoch is committed.
         """
         progress = self.raft.progress
         if self._leading or progress is None or self._machine is None:
@@ -460,14 +450,14 @@ class QuorumDriver:
             self._machine.lead(self.epoch)
 
     def _time_commits(self, high_watermark: int) -> None:
-        """As Kafka does: entries that were appended together share their time."""
+        """As in Kafka, entries of one append share their latency."""
         now_ms = self._now_ms()
         while self._uncommitted and self._uncommitted[0][0] <= high_watermark:
             _, count, begun_ms = self._uncommitted.popleft()
             self.commit_ms.add((now_ms - begun_ms) / count, now_ms)
 
     def _open_epoch(self, granted: Sequence[int]) -> None:
-        """The batch that opens an epoch names the voters too, where the log never did or this one has moved."""
+        """Append the LeaderChange batch, with the voter set if the log has none or this node's endpoints changed."""
         change = LeaderChangeMessage(
             leader_id=self.me.id,
             voters=leader_change_voters(self.voters.ids),
@@ -481,10 +471,10 @@ class QuorumDriver:
             records.append((ControlType.KRAFT_VOTERS, to_record(voters.with_voter(mine))))
         outcome = self.append_control(records)
         if isinstance(outcome, Refusal):
-            raise StorageError(f"{self._directory}: the metadata log takes nothing: {outcome.message}")
+            raise StorageError(f"{self._directory}: cannot append to the metadata log: {outcome.message}")
 
     def _open_again(self, epoch: int) -> None:
-        """Nobody else can lead, and nothing of this epoch is written yet."""
+        """Retry opening the epoch as the only voter."""
         progress = self.raft.progress
         if epoch == self.epoch and progress is not None and self.log.end_offset <= progress.epoch_start:
             try:
@@ -498,7 +488,7 @@ class QuorumDriver:
         if isinstance(outcome, Refusal):
             return outcome
         if not isinstance(outcome, int):
-            raise InvariantBroken("the metadata log took a batch for a producer's duplicate")
+            raise InvariantBroken("the metadata log treated a batch as a producer's duplicate")
         self._snapshots_taken.appended_bytes += len(batch)
         now_ms = self._now_ms()
         self.appended.add(count, now_ms)
@@ -508,7 +498,7 @@ class QuorumDriver:
     # --- following ---------------------------------------------------------------------------------------------------
 
     def take_over(self, records: bytes) -> None:
-        """Append what the leader sent. Raises CorruptData for what cannot follow the end of this log."""
+        """Append fetched batches. Raises CorruptData if they do not continue this log."""
         for view in read_batches(records, cut_tail=True):
             if view.next_offset <= self.log.end_offset:
                 continue
@@ -518,18 +508,18 @@ class QuorumDriver:
             entries = list(read_entries(batch))
             outcome = self.log.append(bytes(_OFFSET_BYTES) + batch[_OFFSET_BYTES:], view.epoch, internal=True)
             if not isinstance(outcome, int):
-                raise CorruptData(f"the metadata log does not take offset {view.base_offset}: {outcome}")
+                raise CorruptData(f"the metadata log rejects offset {view.base_offset}: {outcome}")
             self._snapshots_taken.appended_bytes += len(batch)
             for entry in entries:
                 self._note(entry)
 
     def committed_by_leader(self, high_watermark: int) -> None:
-        """The leader says that everything below is committed: so it is here, as far as this disk has it."""
+        """Adopt the leader's high watermark, as far as this log is synced."""
         self._leader_watermark = max(self._leader_watermark, high_watermark)
         self.raft.follow_watermark(min(self._leader_watermark, self.log.synced_offset))
 
     def truncated(self) -> None:
-        """The log became shorter: voters that were named behind its end are none."""
+        """Drop the voter sets that were in the truncated part of the log."""
         self.history.truncate_to(self.log.end_offset)
         self._count_voters()
 
@@ -545,13 +535,13 @@ class QuorumDriver:
     # --- other nodes -------------------------------------------------------------------------------------------------
 
     def handle(self, request: Any, version: int, listener: str = "") -> Any:
-        """Answer another replica's request, or give a `Pending` that does later."""
+        """The response to another replica's request, or a `Pending`."""
         listener = listener or self.nodes.listener
         change = self.membership.kinds.get(type(request))
         return self._answers.answer(request, version, listener) if change is None else change(request, listener)
 
     def leads(self, epoch: int) -> ErrorCode:
-        """What is wrong with asking this replica as the leader of `epoch`."""
+        """The error for a request that takes this replica for the leader of `epoch`; NONE if it is."""
         if epoch < self.epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if epoch > self.epoch:
@@ -603,7 +593,7 @@ class QuorumDriver:
     def _set_alarm(self) -> None:
         raft = self.raft
         if raft.alone and raft.progress is not None and not self._answers.waiting and not self.membership.changing:
-            return  # a lone voter that leads waits for nobody
+            return  # a single-node quorum needs no timer
         due_ms = min(self.raft.deadline_ms, self._answers.deadline_ms, self.membership.deadline_ms)
         if due_ms < self._alarm_ms:
             self._alarm_ms = due_ms
@@ -611,7 +601,7 @@ class QuorumDriver:
 
     def _ring(self, due_ms: int) -> None:
         if self._alarm_ms != due_ms or self.retired:
-            return  # an earlier one was set meanwhile, and has set the next
+            return  # an earlier timer replaced this one
         self._alarm_ms = NEVER_MS
         now_ms = self._now_ms()
         self.raft.tick(now_ms)
@@ -632,7 +622,7 @@ class QuorumDriver:
             raise StorageError(self_formatted.claimed_message(self._directory, self.me.id, claimed_by))
 
     def _look_through(self) -> int:
-        """Find out who votes, and how much is stored. Returns the size of the newest snapshot."""
+        """Scan the snapshot and log for voter sets and sizes. Returns the size of the newest snapshot."""
         self.snapshot = newest = self.snapshots.newest()
         self.oldest = min((id for id in self.snapshots.ids() if id.offset >= self.log.start_offset), default=newest)
         size = 0
@@ -642,7 +632,7 @@ class QuorumDriver:
                 size = len(content)
                 self._note_snapshot(newest, content)
                 if self._is_behind(newest) and not self.voters.is_alone(self.me) and self.host.renew:
-                    self.log = self.host.renew(newest.offset)  # the end came after the leader's snapshot was taken over
+                    self.log = self.host.renew(newest.offset)  # a crash interrupted installing this snapshot
                     self.oldest = newest
                     self._prepare_log()
             offset = newest.offset if newest is not None else 0
@@ -658,12 +648,12 @@ class QuorumDriver:
         return size
 
     def _is_behind(self, id: SnapshotId) -> bool:
-        """Whether the log lacks what a snapshot has: it ends before it, or what it has there was never committed."""
+        """Whether the snapshot supersedes the log: the log ends before it, or has only older epochs."""
         own = self.log
         return own.end_offset < id.offset or (own.start_offset < own.end_offset and own.leader_epochs.latest < id.epoch)
 
     def _note_snapshot(self, id: SnapshotId, content: bytes) -> None:
-        """Its first batch names the voters."""
+        """Read the voters from a snapshot's first batch."""
         header = next(_entries_of(id, content), None)
         if header is not None:
             _note_voters(self.history, header, id.offset - 1)
@@ -693,7 +683,7 @@ class QuorumDriver:
             raise StorageError(f"{self._directory}: {error}") from error
 
     def _check_reach(self, offset: int) -> None:
-        """The snapshot must meet the log, or history is missing."""
+        """The log must continue from the snapshot without a gap."""
         if self.log.start_offset > offset:
             raise CorruptData(f"the log starts at {self.log.start_offset}, but the newest snapshot ends at {offset}")
         if self.log.end_offset < offset:
@@ -709,19 +699,19 @@ class QuorumDriver:
                 f"this node is {me.id}, and its controller.quorum.bootstrap.servers does not say where they are"
             )
         raise StorageError(
-            f"{self._directory}: the voter is another directory of node {me.id}: this one was formatted anew "
+            f"{self._directory}: the voter is another directory of node {me.id}: this one was reformatted "
             "or came from elsewhere"
         )
 
 
 def _entries_of(id: SnapshotId, content: bytes) -> Iterator[Entry]:
-    """A snapshot's entries, each with the offset and epoch that the snapshot is of."""
+    """A snapshot's entries, each with the snapshot's offset and epoch."""
     for entry in snapshot.decode(content, id.file):
         yield entry._replace(last_offset=id.offset - 1, epoch=id.epoch)
 
 
 def _note_voters(history: VoterHistory, entry: Entry, offset: int) -> bool:
-    """Whether an entry at `offset` made another set of voters."""
+    """Add the entry's voter set to the history; False if it has none."""
     if not entry.control:
         return False
     voters = before = history.latest

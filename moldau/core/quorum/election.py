@@ -1,9 +1,9 @@
-"""Who leads in which epoch: the file `quorum-state`, Kafka's JSON, beside the metadata log.
+"""The file `quorum-state` beside the metadata log: the epoch, leader and vote, in Kafka's JSON.
 
     {"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}
 
-Crash story: the file is replaced as a whole (temporary file, sync, rename). It is durable before anything that
-depends on it leaves this node, so a voter never votes twice in an epoch and never leads one twice.
+Crash safety: the file is replaced atomically (temporary file, sync, rename). It is durable before anything that depends
+on it is sent, so a voter never votes twice in an epoch and never leads one twice.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _WRITTEN = 1
 
 
 class ElectionState(NamedTuple):
-    """What a voter must not forget. `voted_id` is who it voted for in `epoch` while there is no leader yet."""
+    """A voter's persistent state. `voted_id` is the candidate that it voted for in `epoch`."""
 
     epoch: int = 0
     leader_id: int = NOBODY
@@ -32,7 +32,6 @@ class ElectionState(NamedTuple):
 
 
 def encode(state: ElectionState) -> bytes:
-    """The file's content."""
     content = {
         "leaderId": state.leader_id,
         "leaderEpoch": state.epoch,
@@ -44,7 +43,7 @@ def encode(state: ElectionState) -> bytes:
 
 
 def decode(content: bytes) -> ElectionState:
-    """What the file says. Raises CorruptData for anything else, and for a version of the future."""
+    """Raises CorruptData for invalid content or a newer version."""
     try:
         values: Any = json.loads(content)
         if values["data_version"] not in _VERSIONS:

@@ -1,7 +1,7 @@
-"""Batches of the metadata log and its snapshots: entries in, stored batches out, and back.
+"""Encodes and decodes the batches of the metadata log and its snapshots.
 
-An entry is an opaque value for the state machine, or a control record for the quorum itself. A control record's
-key is two numbers, its own version and the kind of record; the value is the kind's message.
+A batch holds opaque values for the state machine, or the quorum's control records. A control record's key is its
+version and type; its value is that type's message.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ def _read(batch: RecordBatch) -> Entry:
 
 
 def _control(record: Record) -> tuple[ControlType, Any] | None:
-    """None for a kind that is not the quorum's."""
+    """None for a type that the quorum does not write."""
     key, value = record.key, record.value
     if key is None or value is None or len(key) < _KEY.size:
         raise CorruptData(f"control record {record.offset} of the metadata has no kind")

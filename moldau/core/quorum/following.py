@@ -1,7 +1,7 @@
-"""How a replica follows: it fetches the metadata log from the leader, and asks for the leader where it knows none.
+"""Fetches the metadata log from the leader, and discovers the leader if it is unknown.
 
-One request is under way at a time, and the next one leaves only once this disk has what the last one brought: the
-leader takes an offset that is asked for as durable here.
+One request is in flight at a time. The next is sent only after the last response is synced, because the leader treats
+the fetch offset as durable.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("moldau.quorum")
 
-# How long the leader may hold a fetch back for news, as in Kafka.
+# The fetch's max wait, as in Kafka.
 MAX_WAIT_MS = 500
 
-# At least this long between a fetch that failed and the next one.
+# The minimum backoff after a failed fetch.
 RETRY_MS = 50
 
 
 @dataclass(slots=True)
 class _Snapshot:
-    """One of the leader's, as far as it came."""
+    """A snapshot that is being downloaded."""
 
     id: SnapshotId
     content: bytearray = field(default_factory=bytearray)
@@ -51,21 +51,21 @@ class _Snapshot:
 
 
 class Fetcher:
-    """See the module. `go_on` is called whenever something may have changed."""
+    """Call `poll` whenever something may have changed."""
 
     def __init__(self, driver: QuorumDriver) -> None:
         self._driver = driver
-        self._round = 0  # answers to requests of another role are not listened to
-        self._busy = False  # a request is under way, or a snapshot being written, or we wait to try again
+        self._round = 0  # rises with each role change; responses of older rounds are ignored
+        self._busy = False  # a request is in flight, a snapshot is being written, or a backoff runs
         self._failures = 0  # in a row
-        self._snapshot: _Snapshot | None = None  # as far as it came
+        self._snapshot: _Snapshot | None = None
         self._update_due_ms = 0
-        self._introduced = False  # static voters tell each leader who they are: it keeps that for an upgrade
+        self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
         self._verified = False  # this leader has what is committed here
-        self._anchor: Anchor | None = None  # the batch that the request under way asks for, to compare it
+        self._anchor: Anchor | None = None  # the batch that the current request fetches, to compare it
 
     def role_changed(self) -> None:
-        """Another role, epoch or leader: begin anew."""
+        """Reset after a change of role, epoch or leader."""
         self._round += 1
         self._busy = False
         self._failures = 0
@@ -76,13 +76,13 @@ class Fetcher:
         self._anchor = None
 
     def wait_for_disk(self) -> None:
-        """What the leader sent could not be written. It would be sent at once again, and the disk may be full."""
+        """Back off after a failed write: the disk may be full, and the leader would resend at once."""
         if not self._busy:
             self._busy = True
             self._driver.host.after(self._driver.config.fetch_timeout_ms // 2, partial(self._try_again, self._round))
 
     def go_on(self) -> None:
-        """Ask for what comes next, if that is to be done now."""
+        """Send the next request, if one is due."""
         driver = self._driver
         links = driver.host.links
         if self._busy or links is None or driver.retired or driver.raft.role not in (Role.FOLLOWER, Role.UNATTACHED):
@@ -97,7 +97,7 @@ class Fetcher:
         links.send(address, request, partial(self._answered, self._round, address), timeout_ms, "metadata")
 
     def _address(self) -> Address | None:
-        """The leader's; where it is unknown or does not answer, in turn everybody's who may know another one."""
+        """The leader's address; if it is unknown or failing, the other voters and bootstrap servers in turn."""
         driver = self._driver
         leader = driver.address_of(driver.raft.leader_endpoints)
         if leader is not None and self._failures % 2 == 0:
@@ -143,7 +143,7 @@ class Fetcher:
             return None
 
     def _news(self, mine: Voter) -> Any | None:
-        """What the leader does not know of this controller, or is to do for it."""
+        """The UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, if any."""
         driver = self._driver
         voters, name = driver.voters, driver.nodes.cluster_id
         known = voters.find(mine.key.id)
@@ -154,9 +154,9 @@ class Fetcher:
         if not is_logged or not driver.config.auto_join:
             return None
         if not driver.may_join():
-            self._update_due_ms = 0  # it may be by the next fetch
+            self._update_due_ms = 0  # check again before the next fetch
             return None
-        if known is not None:  # a directory that this node had before
+        if known is not None:  # an earlier directory of this node
             return RemoveRaftVoterRequest(name, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(name, driver.config.request_timeout_ms, *mine.key, listeners, False)
@@ -182,7 +182,7 @@ class Fetcher:
             self.go_on()
 
     def _take(self, answer: Any, address: Address, now_ms: int) -> bool:
-        """Whether the answer brought this replica further."""
+        """Process a response; False means back off."""
         driver = self._driver
         raft = driver.raft
         if isinstance(answer, AddRaftVoterResponse | RemoveRaftVoterResponse):
@@ -198,7 +198,7 @@ class Fetcher:
         if leads is None:
             if not self._failures:
                 code = ErrorCode(answer.error_code)
-                log.warning("%s:%d refuses fetches of the metadata: %s", address.host, address.port, code.name)
+                log.warning("%s:%d rejects metadata fetches: %s", address.host, address.port, code.name)
             return False
         if not raft.learn(*leads, now_ms):
             if driver.committed.offset:  # only voters that forgot an epoch can give it a second leader
@@ -217,8 +217,8 @@ class Fetcher:
             else:
                 self._take_records(partition)
         except (CorruptData, OSError) as error:
-            if not self._failures:  # it is asked for again, many times a second
-                log.error("the metadata that node %d sent cannot be taken over: %s", leads.leader_id, error)
+            if not self._failures:  # retried many times a second
+                log.error("the metadata that node %d sent cannot be appended: %s", leads.leader_id, error)
             self._snapshot = None
             return False
         raft.fetched(now_ms)
@@ -251,7 +251,7 @@ class Fetcher:
             driver.committed_by_leader(partition.high_watermark)
 
     def _cut(self, epoch: int, end_offset: int) -> None:
-        """End the log where it and the leader's part: `epoch` ends there at `end_offset`."""
+        """Truncate to where this log diverges from the leader's, in which `epoch` ends at `end_offset`."""
         driver = self._driver
         own = driver.log
         known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
@@ -261,11 +261,11 @@ class Fetcher:
         if at < driver.committed.offset:
             driver.halt_diverged(driver.leader_id)
         elif at < own.end_offset:
-            log.info("truncating the metadata log from offset %d to %d, as the leader has it", own.end_offset, at)
+            log.info("truncating the metadata log from offset %d to %d, to match the leader", own.end_offset, at)
             own.truncate_to(at)
             driver.truncated()
 
-    # --- a snapshot, where the leader's log no longer has what is missing here ---------------------------------------
+    # --- FetchSnapshot, when the leader's log no longer has the missing offsets --------------------------------------
 
     def _take_snapshot(self, piece: PartitionSnapshot) -> None:
         asked = self._snapshot
@@ -284,9 +284,9 @@ class Fetcher:
             )
 
     def _store(self, id: SnapshotId, content: bytes) -> None:
-        """On the worker. Raises OSError, and CorruptData for what would stop the next start."""
+        """Runs on the worker. Raises OSError, or CorruptData for a snapshot that would break the next start."""
         for _ in read_batches(content):
-            pass  # it compares the checksums
+            pass  # reading verifies the checksums
         self._driver.snapshots.write(id, content)
 
     def _written(self, round: int, id: SnapshotId, content: bytes, _none: None, error: BaseException | None) -> None:
@@ -299,6 +299,6 @@ class Fetcher:
                 raise error
             self._driver.install_snapshot(id, content)
         except (CorruptData, OSError) as problem:
-            log.error("the leader's snapshot %s cannot be taken over: %s", id.file, problem)
+            log.error("the leader's snapshot %s cannot be installed: %s", id.file, problem)
             self.wait_for_disk()
         self._driver.settle()

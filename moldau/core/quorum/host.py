@@ -1,4 +1,4 @@
-"""What a replica of the metadata log is given: the machine, the other nodes, and whom its entries are for."""
+"""The dependencies of a quorum replica: I/O and timers, the configured nodes, and the state machine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ log = logging.getLogger("moldau.quorum")
 
 
 def _no_timer(_after_ms: int, _call: Callable[[], None]) -> None:
-    """A lone voter waits for nobody."""
+    """A single-node quorum needs no timers."""
 
 
 def _no_choice(_count: int) -> int:
@@ -28,11 +28,11 @@ def _no_choice(_count: int) -> int:
 
 
 class Host(NamedTuple):
-    """What the machine gives. `defer` runs a call in the loop's next turn.
+    """I/O, time and randomness. `defer` runs a call in the next loop iteration.
 
-    The rest is for a quorum of several: `links` to the other nodes; `after` runs a call some milliseconds later;
-    `random(n)` gives one of 0 to n - 1; `renew` gives an empty metadata log that begins at an offset, in the place of
-    the old one; `fail` ends the node, and says why.
+    The rest is for a quorum of several nodes. `after` runs a call after some milliseconds. `random(n)` returns 0 to n -
+    1. `renew` replaces the metadata log with an empty one that starts at an offset. `fail` stops the node with a
+    message.
     """
 
     files: Files
@@ -47,11 +47,10 @@ class Host(NamedTuple):
 
 
 class KnownNodes(NamedTuple):
-    """What a node's settings say of its quorum.
+    """The quorum as this node's configuration describes it.
 
-    `voters`: those of `controller.quorum.voters`, without directory ids. `bootstrap`: where else a leader can be asked
-    for. `endpoints`: where this node's own controller listens. `listener`: the name of the listener by which this node
-    reaches controllers.
+    `voters`: `controller.quorum.voters`, without directory ids. `bootstrap`: where else to ask for the leader.
+    `endpoints`: this node's controller listeners. `listener`: the listener name for connections to controllers.
     """
 
     cluster_id: str | None = None
@@ -62,25 +61,22 @@ class KnownNodes(NamedTuple):
 
 
 class StateMachine(Protocol):
-    """Who the entries are for. It hears of every committed entry once: by `restore`, `replay` or `committed`."""
+    """Consumes the log. It gets each committed entry once, through `restore`, `replay` or `committed`."""
 
     def restore(self, entries: Iterator[Entry]) -> None:
         """A snapshot replaces everything so far."""
 
     def replay(self, entries: Iterable[Entry]) -> None:
-        """What another leader, or an earlier epoch of this one, had committed; in order."""
+        """Apply, in order, entries that were committed under another leader or in an earlier epoch."""
 
     def lead(self, epoch: int) -> None:
         """This node leads, and everything committed before was replayed: `append` may be called from now on."""
 
     def follow(self, epoch: int, leader_id: int) -> None:
-        """Another node leads, or nobody (-1): what was appended here and not committed is taken back.
-
-        If it was committed after all, `replay` brings it.
-        """
+        """Another node leads, or none (-1). Roll back uncommitted appends; `replay` delivers any that do commit."""
 
     def committed(self, offset: int) -> None:
-        """Everything below `offset` is agreed and durable; told to a leader, of what it appended."""
+        """On the leader: its appends below `offset` are committed."""
 
     def failed(self, end_offset: int) -> None:
         """Entries from `end_offset` on will never be committed: they could not be written, or not be synced."""

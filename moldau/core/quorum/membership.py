@@ -1,7 +1,7 @@
-"""Voters that are added, removed and updated while the quorum works (KIP-853).
+"""Dynamic quorum membership (KIP-853): AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter and kraft.version upgrades.
 
-Only the leader changes them, one at a time: the next change waits until the last one is committed, and until the leader
-knows what is. So a majority before a change and one after it always share a voter. A new set counts from its append on.
+The leader makes one change at a time, and only once the previous change and its own epoch are committed. So the
+majorities before and after a change always overlap. A new voter set takes effect when it is appended.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
 FEATURE = "kraft.version"
 UNNAMED = bytes(16)
 
-# A replica that was level with the log within this time may become a voter.
+# A new voter must have caught up once, and fetched within this time.
 CAUGHT_UP_MS = 3_600_000
 
 Answer: TypeAlias = AddRaftVoterResponse | RemoveRaftVoterResponse
 
 
 class _Change(NamedTuple):
-    """A change under way. `end` is behind its record, or -1 before there is one."""
+    """A change in progress. `end` is the end offset of its record, or -1 before that is appended."""
 
     answer: Pending[Any]
     response: type[Any]
@@ -45,19 +45,17 @@ class _Change(NamedTuple):
 
 
 class Membership:
-    """See the module."""
-
     def __init__(self, driver: QuorumDriver) -> None:
         self._driver = driver
         self._change: _Change | None = None
-        self._updates: VoterSet | None = None  # what static voters said of themselves to this leader
+        self._updates: VoterSet | None = None  # the static voters with their UpdateRaftVoter data
         self.kinds: dict[type[Any], Callable[[Any, str], Any]] = {
             AddRaftVoterRequest: self._add,
             RemoveRaftVoterRequest: self._remove,
             UpdateRaftVoterRequest: self._update,
         }
 
-    # --- one more ----------------------------------------------------------------------------------------------------
+    # --- AddRaftVoter ------------------------------------------------------------------------------------------------
 
     def _add(self, request: AddRaftVoterRequest, _listener: str) -> Any:
         response = AddRaftVoterResponse
@@ -84,7 +82,7 @@ class Membership:
         return change.answer
 
     def _asked_versions(self, change: _Change, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
-        """The new voter said which levels of kraft.version it knows."""
+        """Continue with the new voter's ApiVersions response, which has its kraft.version range."""
         if self._change is not change:
             return
         driver = self._driver
@@ -110,7 +108,7 @@ class Membership:
             if not acknowledged_late:
                 change.answer.complete(AddRaftVoterResponse(error_message=None))
 
-    # --- one less ----------------------------------------------------------------------------------------------------
+    # --- RemoveRaftVoter ---------------------------------------------------------------------------------------------
 
     def _remove(self, request: RemoveRaftVoterRequest, _listener: str) -> Any:
         voters = self._driver.voters
@@ -128,7 +126,7 @@ class Membership:
         self._write(change, left)
         return change.answer
 
-    # --- what voters say of themselves -------------------------------------------------------------------------------
+    # --- UpdateRaftVoter ---------------------------------------------------------------------------------------------
 
     def _update(self, request: UpdateRaftVoterRequest, listener: str) -> UpdateRaftVoterResponse:
         driver = self._driver
@@ -166,12 +164,12 @@ class Membership:
         return ErrorCode.NONE
 
     def _known_voters(self) -> VoterSet:
-        """Static voters with what they said of themselves."""
+        """The static voters, completed from their UpdateRaftVoter requests."""
         driver = self._driver
         return self._updates or driver.voters.with_voter(Voter(driver.me, driver.nodes.endpoints))
 
     def upgrade(self, level: int, *, validate_only: bool = False) -> Refusal | None:
-        """Raise kraft.version: from 1 on the log names the voters, with their directories."""
+        """Raise kraft.version. From level 1 on, the log records the voters with their directory ids."""
         driver = self._driver
         current = driver.voters.kraft_version
         if level == current:
@@ -192,7 +190,7 @@ class Membership:
             text += ", ".join(unheard)
             return Refusal(ErrorCode.INVALID_UPDATE_VERSION, text)
         if self._is_busy():
-            return Refusal(ErrorCode.REQUEST_TIMED_OUT, "another change of the voters is under way")
+            return Refusal(ErrorCode.REQUEST_TIMED_OUT, "another change of the voters is in progress")
         if validate_only:
             return None
         outcome = driver.append_control(
@@ -227,7 +225,7 @@ class Membership:
         return None
 
     def _is_busy(self) -> bool:
-        """Whether a change is under way, or may be: one of an earlier leader counts until this epoch is committed."""
+        """Whether a change may be in progress. An earlier leader's may be until this epoch is committed."""
         driver = self._driver
         progress = driver.raft.progress
         committed = progress.high_watermark if progress is not None else None
@@ -252,7 +250,7 @@ class Membership:
             change.answer.complete(_answer(change.response, refusal))
 
     def committed(self) -> None:
-        """The high watermark moved. A leader that votes no longer makes room for another."""
+        """The high watermark moved. A leader whose own removal is committed resigns."""
         driver = self._driver
         if self._change is not None and 0 <= self._change.end <= driver.high_watermark:
             self._end(None)
@@ -260,23 +258,23 @@ class Membership:
             driver.resign()
 
     def failed(self, end_offset: int) -> None:
-        """Records from `end_offset` on could not be written: others will be in their places."""
+        """Records from `end_offset` on could not be written, and their offsets will be reused."""
         if self._change is not None and self._change.end > end_offset:
             self._end(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
 
     def role_changed(self) -> None:
-        """Another epoch: whether the change under way is kept is the next leader's."""
+        """Fail the pending change; whether it takes effect depends on the next leader."""
         self._updates = None
         self._end(Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER))
 
     @property
     def changing(self) -> bool:
-        """Whether somebody waits for a change."""
+        """Whether a change is pending."""
         return self._change is not None
 
     @property
     def deadline_ms(self) -> int:
-        """When the change under way is given up. Its record, if there is one, may still be committed."""
+        """When the pending change times out. Its record may still be committed later."""
         return self._change.deadline_ms if self._change is not None else NEVER_MS
 
     def tick(self, now_ms: int) -> None:

@@ -1,15 +1,15 @@
-"""What a leader knows of the replicas of the metadata log: how far each is, and when it was heard. Pure.
+"""The quorum leader's view of the replicas: end offsets, fetch times and the high watermark. Pure.
 
-A replica that fetches from an offset has everything below it on its disk. The high watermark is what a majority of the
-voters has, and moves at all only to an offset of the leader's own epoch (a leader cannot commit its predecessors'
-records by counting; the batch that opens its epoch commits them with itself). It never moves back.
+A replica has everything below its fetch offset on disk. The high watermark is the offset that a majority of the voters
+has. It never moves back, and advances only to offsets of the leader's own epoch: earlier records are committed together
+with the batch that opens the epoch, never by counting replicas.
 """
 
 from __future__ import annotations
 
 from moldau.core.quorum.voters import ReplicaKey, VoterSet
 
-# An observer that is not heard of for this long is not shown any more.
+# An observer that has not fetched for this long is dropped.
 OBSERVER_SESSION_MS = 300_000
 
 # A replica that never fetched.
@@ -29,7 +29,7 @@ class Replica:
         self._leader_end = NEVER
 
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
-        """It asked for what follows `offset`, when the leader's log ended at `leader_end`."""
+        """Record a fetch from `offset`, made while the leader's log ended at `leader_end`."""
         if offset >= leader_end:
             self.caught_up_ms = now_ms
         elif 0 < self._leader_end <= offset:
@@ -47,25 +47,24 @@ class Progress:
     def __init__(self, me: ReplicaKey, epoch_start: int, now_ms: int) -> None:
         self.me = Replica(me)
         self.epoch_start = epoch_start
-        self.high_watermark: int | None = None  # not known before something of this epoch is agreed
+        self.high_watermark: int | None = None  # None until a record of this epoch is committed
         self.since_ms = now_ms
-        self.quorum_heard_ms = now_ms  # when a majority had fetched since the time before
+        self.quorum_heard_ms = now_ms  # when a majority had last fetched
         self._quorum_heard: set[int] = set()
         self._others: dict[ReplicaKey, Replica] = {}
 
     def replica(self, key: ReplicaKey) -> Replica | None:
-        """What is known of a replica."""
         return self.me if key == self.me.key else self._others.get(key)
 
     def voter(self, key: ReplicaKey) -> Replica:
-        """The voter with this key. A static voter's has no directory id: the disk counts that was heard last."""
+        """The voter with this key. A static voter has no directory id, so the directory that fetched last counts."""
         if key.matches(self.me.key):
             return self.me
         found = [known for known in self._others.values() if key.matches(known.key)]
         return max(found, key=_last_heard, default=None) or Replica(key)
 
     def observers(self, voters: VoterSet, now_ms: int) -> list[Replica]:
-        """Who fetches and does not vote. Forgets those who stopped."""
+        """The replicas that fetch but do not vote. Drops those whose session has expired."""
         for key, replica in list(self._others.items()):
             if now_ms - replica.fetched_ms >= OBSERVER_SESSION_MS and not voters.includes(key):
                 del self._others[key]
@@ -73,14 +72,14 @@ class Progress:
         return found if voters.includes(self.me.key) else [self.me, *found]
 
     def fetched(self, key: ReplicaKey, offset: int, leader_end: int, now_ms: int) -> None:
-        """A replica asked for what follows `offset`."""
+        """Record a replica's fetch from `offset`."""
         replica = self._others.get(key)
         if replica is None:
             replica = self._others[key] = Replica(key)
         replica.fetched(offset, leader_end, now_ms)
 
     def heard(self, key: ReplicaKey, voters: VoterSet, now_ms: int) -> None:
-        """A replica follows this leader: whose voters' majority does not, has to resign."""
+        """Record contact for the check-quorum timer: a leader resigns unless a majority keeps fetching."""
         if not voters.includes(key):
             return
         self._quorum_heard.add(key.id)
@@ -90,12 +89,12 @@ class Progress:
             self.quorum_heard_ms = now_ms
 
     def agree(self, voters: VoterSet) -> bool:
-        """Whether the high watermark moved."""
+        """Recompute the high watermark; True if it moved."""
         ends = {voter.key.id: self.voter(voter.key).end_offset for voter in voters.voters}
         return self._commit(voters.agreed_offset(ends))
 
     def agree_alone(self) -> bool:
-        """The same where this leader is the one voter."""
+        """The same for the only voter."""
         return self._commit(self.me.end_offset)
 
     def _commit(self, agreed: int) -> bool:

@@ -1,16 +1,16 @@
-"""KRaft as a pure step: who leads the metadata log. No disk, clock or network; the driver carries out what it says.
+"""The KRaft election and commit rules as a pure state machine, without disk, clock or network.
 
     UNATTACHED --time--> PROSPECTIVE --pre-votes--> CANDIDATE --votes--> LEADER --time, stop--> RESIGNED
          ^                    |  ^                      |                                           |
          +------- epoch ------+  +-- time -- FOLLOWER <-+-- somebody else leads                     +--> UNATTACHED
 
-Every call may leave work, which `take` gives. It is to be done in this order, as every voter must:
+Each call may leave work for the driver, which `take_ready` returns. It must be done in this order:
 
     1. make `election` durable     2. append `opening`     3. let others see up to `high_watermark`     4. send
 
-Invariants: a voter has one vote in an epoch, and leads an epoch only with a majority's votes: so each has one leader.
-A leader never leads its epoch again after a restart: what it had appended may be lost, and an epoch and an offset name
-one record for ever. The epoch never goes back, and neither does the high watermark (`progress.py`).
+Invariants: a voter votes once per epoch and a leader needs a majority, so an epoch has at most one leader. A leader
+never resumes its epoch after a restart: its last appends may be lost, and (epoch, offset) must identify one record
+forever. The epoch and the high watermark never decrease.
 """
 
 from __future__ import annotations
@@ -29,16 +29,14 @@ log = logging.getLogger("moldau.quorum")
 
 NEVER_MS = 1 << 62
 
-# When a leader's process is gone, its voters stand for election one after the other, this far apart.
+# After the leader's process exits, the voters become candidates one after another, this far apart.
 SUCCESSION_MS = 100
 
-# A candidate that lost waits for at least this long, and for twice as long after each further loss.
+# The minimum backoff after a lost election; it doubles with each further loss.
 BACKOFF_MIN_MS = 50
 
 
 class Role(Enum):
-    """What a replica is in its epoch."""
-
     UNATTACHED = "unattached"  # it knows no leader
     PROSPECTIVE = "prospective"  # it asks whether it would be elected (KIP-996)
     CANDIDATE = "candidate"
@@ -48,14 +46,14 @@ class Role(Enum):
 
 
 class LogEnd(NamedTuple):
-    """Where a log ends. The greater of two has everything that can be committed in the other."""
+    """The end of a log. Of two logs, the one with the greater end has everything that can be committed."""
 
     epoch: int
     offset: int
 
 
 class Timing(NamedTuple):
-    """How long replicas wait for each other."""
+    """The quorum's timeouts."""
 
     election_timeout_ms: int = 1000
     fetch_timeout_ms: int = 2000
@@ -64,7 +62,7 @@ class Timing(NamedTuple):
 
 
 class Ask(Enum):
-    """What one voter asks of another."""
+    """The requests that voters send each other."""
 
     PRE_VOTE = "pre-vote"
     VOTE = "vote"
@@ -73,7 +71,7 @@ class Ask(Enum):
 
 
 class Sending(NamedTuple):
-    """One request to send. Its outcome comes back by `voted`, `acknowledged` or `unanswered`."""
+    """A request to send. Report its outcome with `on_vote_response`, `on_epoch_response` or `on_request_failed`."""
 
     ask: Ask
     to: Voter
@@ -86,14 +84,14 @@ class Ready:
     """What to do now, in the order of the fields."""
 
     election: ElectionState | None = None
-    opening: tuple[int, ...] | None = None  # append the batch that opens the epoch; who voted for it
+    opening: tuple[int, ...] | None = None  # append the LeaderChange batch, with these granting voters
     high_watermark: int | None = None
-    moved: bool = False  # another role, epoch or leader than before
+    moved: bool = False  # the role, epoch or leader changed
     sending: list[Sending] = field(default_factory=list)
 
 
 class Raft:
-    """One replica's state. `log_end` says where its log ends; `random(n)` gives one of 0 to n - 1."""
+    """One replica's Raft state. `random(n)` returns 0 to n - 1."""
 
     __slots__ = (
         "_asked",
@@ -138,16 +136,16 @@ class Raft:
         self.voters = voters  # the newest ones, committed or not
         self.votes = voters.includes(me)
         self.alone = voters.is_alone(me)  # there is no other voter
-        # Whether this replica stands for election. One that is being removed may still be needed: only its log may have
-        # the record that says so. It does not vote for itself then.
+        # Whether this replica may become a candidate. A voter whose removal is uncommitted may: its log may be the only
+        # one with that record. Its own vote does not count then.
         self.stands = self.votes
         self.election = election
         self.role = Role.UNATTACHED
         self.high_watermark = 0
         self.endpoints = endpoints  # where this node's controller listens
         self.leader_endpoints: tuple[VoterEndpoint, ...] = ()
-        self.progress: Progress | None = None  # of the replicas, while this one leads
-        # With an empty log this replica waits so long for all voters: a majority may have lost their disks.
+        self.progress: Progress | None = None  # set while this replica leads
+        # With an empty log, wait this long for all voters: a majority may have lost their disks.
         self.first_wait_ms = 0
         self._first_wait_ends_ms = NEVER_MS
         self._log_end = log_end
@@ -155,7 +153,7 @@ class Raft:
         self._timing = timing
         self._ready = Ready()
         self._deadline_ms = NEVER_MS
-        self._heard_ms = NEVER  # when the leader of this epoch last answered a fetch
+        self._heard_ms = NEVER  # when this epoch's leader last responded to a fetch
         self._leader_left = False  # it resigned, or its process is gone: no pre-vote is needed
         self._losses = 0
         self._granted: set[int] = set()
@@ -170,18 +168,18 @@ class Raft:
 
     @property
     def leader_id(self) -> int:
-        """Who leads this epoch, or -1. A leader that resigned is still named: nobody else can lead its epoch."""
+        """This epoch's leader, or -1. Still set after it resigned: no other node can lead the epoch."""
         return self.election.leader_id
 
     def take(self) -> Ready:
-        """What is to be done since the last call."""
+        """Return and clear the pending work."""
         ready, self._ready = self._ready, Ready()
         return ready
 
     # --- time --------------------------------------------------------------------------------------------------------
 
     def start(self, now_ms: int) -> None:
-        """Go on from what is stored. A lone voter leads a new epoch at once."""
+        """Resume from the stored state. The only voter leads a new epoch at once."""
         election, end = self.election, self._log_end()
         if self.alone:
             self.election = election._replace(epoch=max(election.epoch, end.epoch))
@@ -191,7 +189,7 @@ class Raft:
         elif election.leader_id == self.me.id:
             self._resign(now_ms)
         else:
-            # A candidate does not go on: it was voted for with a log of which the last part may be lost.
+            # A candidacy is not resumed: the votes were for a log whose tail may be lost.
             leader = self.voters.find(election.leader_id)
             if leader is not None and leader.endpoints:
                 self._follow(election.epoch, leader.key.id, leader.endpoints, now_ms)
@@ -200,7 +198,7 @@ class Raft:
 
     @property
     def deadline_ms(self) -> int:
-        """When `tick` has something to do, if nothing else happens before."""
+        """When `tick` next has work, unless another event comes first."""
         if self.role is Role.LEADER:
             return NEVER_MS if self.alone else min(self._quorum_lost_ms, self._next_retry_ms)
         if self.role is Role.FOLLOWER or self.role is Role.UNATTACHED:
@@ -218,7 +216,7 @@ class Raft:
         return self.progress.quorum_heard_ms + self._timing.fetch_timeout_ms * 3 // 2
 
     def tick(self, now_ms: int) -> None:
-        """Time went by."""
+        """Handle expired timers."""
         if self.role is Role.LEADER:
             if now_ms >= self._quorum_lost_ms:
                 log.warning("a majority of the voters does not follow: resigning from epoch %d", self.epoch)
@@ -248,7 +246,7 @@ class Raft:
                 self._send(voter)
 
     def _restart_clock(self, now_ms: int) -> None:
-        """An election timeout, never the same one twice: so two candidates seldom stand at once."""
+        """Start a randomized election timeout, so that two candidates rarely run at once."""
         timeout_ms = self._timing.election_timeout_ms
         self._deadline_ms = now_ms + timeout_ms + self._random(max(timeout_ms, 1))
 
@@ -276,7 +274,7 @@ class Raft:
 
     def _follow(self, epoch: int, leader_id: int, endpoints: tuple[VoterEndpoint, ...], now_ms: int) -> None:
         if epoch == self.epoch:
-            election = self.election._replace(leader_id=leader_id)  # a vote of this epoch stays given
+            election = self.election._replace(leader_id=leader_id)  # keep this epoch's vote
         else:
             election = ElectionState(epoch, leader_id)
         self._enter(Role.FOLLOWER, election)
@@ -287,7 +285,7 @@ class Raft:
         self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def _prospect(self, now_ms: int) -> None:
-        """Ask whether an election could be won: an epoch that nobody can lead would only disturb the others."""
+        """Start a pre-vote: an election that cannot be won would only disrupt the quorum."""
         if self.alone:
             self._stand(now_ms)
             return
@@ -296,7 +294,7 @@ class Raft:
         self._ask_voters(now_ms)
 
     def _lose_pre_vote(self, now_ms: int) -> None:
-        """Go back to the leader, if there is one: others still hear of it."""
+        """Follow the known leader again, if any: other voters still reach it."""
         if self.leader_id not in (NOBODY, self.me.id) and self.leader_endpoints:
             self._follow(self.epoch, self.leader_id, self.leader_endpoints, now_ms)
         else:
@@ -304,7 +302,7 @@ class Raft:
             self._restart_clock(now_ms)
 
     def _stand(self, now_ms: int) -> None:
-        """Stand for election in a new epoch."""
+        """Become a candidate in a new epoch."""
         if self.alone:
             self.election = ElectionState(self.epoch + 1)
             self._granted = {self.me.id}
@@ -335,7 +333,7 @@ class Raft:
             self._send(voter)
 
     def resign(self, now_ms: int) -> None:
-        """Lead no longer, and have the others elect somebody: the one whose log is longest first."""
+        """Step down, and ask the others to elect a successor, preferring the longest log."""
         if self.role is Role.LEADER and self.progress is not None and not self.alone:
             self._successors = tuple(self.progress.furthest(self.voters))
             self._resign(now_ms)
@@ -346,10 +344,10 @@ class Raft:
         for voter in self.voters.voters:
             self._send(voter)
 
-    # --- what is sent to other voters, and their answers -------------------------------------------------------------
+    # --- requests to other voters, and their responses ---------------------------------------------------------------
 
     def _send(self, voter: Voter) -> None:
-        """Ask a voter what this role asks of voters, unless it was asked or has answered."""
+        """Send this role's request to a voter, unless it is in flight or already has a response."""
         id = voter.key.id
         if id == self.me.id or id in self._asked:
             return
@@ -365,17 +363,17 @@ class Raft:
         self._ready.sending.append(Sending(ask, voter, self.epoch, self._successors if ask is Ask.END_EPOCH else ()))
 
     def unanswered(self, sent: Sending, now_ms: int, *, knows: bool = True) -> None:
-        """A request had no answer, or none that says anything. It does not know pre-votes where not `knows`."""
+        """A request failed or got no usable response. `knows` is False if the voter does not support its version."""
         if not self._concerns(sent):
             return
         self._asked.discard(sent.to.key.id)
         if not knows and sent.ask is Ask.PRE_VOTE:
-            self._stand(now_ms)  # Kafka before 4.0: it must be asked for a real vote
+            self._stand(now_ms)  # Kafka before 4.0 has no pre-vote
         else:
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.retry_backoff_ms
 
     def voted(self, sent: Sending, now_ms: int, *, granted: bool) -> None:
-        """A voter has answered, and its epoch and leader were taken in (`learn`)."""
+        """Count a vote. Call `observe_leader` with the response's epoch and leader first."""
         if not self._concerns(sent) or self.role not in (Role.PROSPECTIVE, Role.CANDIDATE):
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
@@ -416,15 +414,15 @@ class Raft:
         return False
 
     def _back_off(self, now_ms: int) -> None:
-        """This election is lost: wait a random time, and longer each time, before the next one."""
+        """After a lost election, wait a random and growing time before the next."""
         most_ms = max(min(BACKOFF_MIN_MS << min(self._losses, 20), self._timing.election_backoff_max_ms), 1)
         self._losses += 1
         self._deadline_ms = min(self._deadline_ms, now_ms + BACKOFF_MIN_MS + self._random(most_ms))
 
     def acknowledged(self, sent: Sending, now_ms: int) -> None:
-        """A voter knows that this one leads, or that it does so no longer."""
+        """A voter acknowledged BeginQuorumEpoch or EndQuorumEpoch."""
         if self._concerns(sent) and self.role is Role.LEADER:
-            # It is told again if it does not fetch.
+            # BeginQuorumEpoch is repeated unless the voter fetches.
             self._asked.discard(sent.to.key.id)
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
@@ -437,10 +435,10 @@ class Raft:
         }
         return sent.epoch == self.epoch and expected.get(self.role) is sent.ask
 
-    # --- what other replicas say -------------------------------------------------------------------------------------
+    # --- messages from other replicas --------------------------------------------------------------------------------
 
     def learn(self, epoch: int, leader_id: int, endpoints: Sequence[VoterEndpoint], now_ms: int) -> bool:
-        """Another replica is in this epoch and knows this leader (or -1). False if that cannot be."""
+        """Adopt the epoch and leader (or -1) that another replica reports. False if the epoch has a second leader."""
         if epoch < self.epoch:
             return True
         if leader_id == self.me.id and (epoch > self.epoch or self.role not in (Role.LEADER, Role.RESIGNED)):
@@ -456,7 +454,7 @@ class Raft:
                 self._unattached(epoch, now_ms)
         elif leader_id >= 0:
             if self.leader_id not in (NOBODY, leader_id):
-                log.error("node %d is said to lead epoch %d, which node %d leads", leader_id, epoch, self.leader_id)
+                log.error("node %d claims to lead epoch %d, which node %d leads", leader_id, epoch, self.leader_id)
                 return False
             knows_nobody = self.role is not Role.PROSPECTIVE or self.leader_id == NOBODY
             if self.role is Role.FOLLOWER:
@@ -467,7 +465,7 @@ class Raft:
         return True
 
     def vote(self, candidate: ReplicaKey, epoch: int, end: LogEnd, now_ms: int, *, pre_vote: bool) -> bool:
-        """Whether this replica votes for `candidate`, or would. `epoch` is not below this one's."""
+        """Whether to grant a vote or pre-vote. `epoch` must not be below the current one."""
         if epoch > self.epoch:
             self._unattached(epoch, now_ms)
         up_to_date = end >= self._log_end()
@@ -481,17 +479,17 @@ class Raft:
             return False
         voted = self.election._replace(voted_id=candidate.id, voted_directory_id=candidate.directory_id)
         self.election = self._ready.election = voted
-        self._restart_clock(now_ms)  # the candidate's chances are as good as one's own
+        self._restart_clock(now_ms)  # give the candidate time to win
         return True
 
     def _hears_leader(self, now_ms: int) -> bool:
-        """Whether an election would only disturb. A leader that lives answers each fetch within half a second."""
+        """Whether the leader is alive, so that an election would only disrupt. It responds to fetches in 500 ms."""
         if self.role is Role.FOLLOWER:
             return self._heard_ms != NEVER and now_ms - self._heard_ms < self._timing.fetch_timeout_ms // 2
         return self.role is Role.LEADER
 
     def ended(self, leader_id: int, successors: Sequence[ReplicaKey], now_ms: int) -> None:
-        """The leader resigned: elect another, this replica as early as its place among `successors` says."""
+        """The leader resigned: start an election, the sooner the earlier this replica is in `successors`."""
         if self.role is not Role.FOLLOWER or self.leader_id != leader_id:
             return
         place = next((place for place, each in enumerate(successors) if each.matches(self.me)), len(successors))
@@ -504,17 +502,17 @@ class Raft:
     # --- following ---------------------------------------------------------------------------------------------------
 
     def fetched(self, now_ms: int) -> None:
-        """The leader has answered a fetch."""
+        """The leader responded to a fetch."""
         if self.role is Role.FOLLOWER:
             self._heard_ms = now_ms
             self._leader_left = False
             self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def leader_gone(self, now_ms: int) -> None:
-        """Nobody listens where the leader did: its process is gone, and the others see that too.
+        """The leader's address refuses connections, so its process has exited.
 
-        So no pre-vote is needed. The voters stand one after the other, that their votes are not split. Who never
-        reached this leader learns nothing from it: its settings may be wrong.
+        The other voters see that too, so no pre-vote is needed. They become candidates in turn, to avoid a split vote.
+        A replica that never reached this leader ignores it: its own configuration may be wrong.
         """
         if self.role is not Role.FOLLOWER or self._heard_ms == NEVER or not self.stands:
             return
@@ -530,13 +528,13 @@ class Raft:
             self.high_watermark = self._ready.high_watermark = offset
 
     def count_voters(self, voters: VoterSet, now_ms: int, *, stands: bool) -> None:
-        """These voters count from now on; a leader gives new ones time to be heard."""
+        """Switch to this voter set. A leader gives new voters time to fetch."""
         if voters != self.voters and self.progress is not None:
             self.progress.quorum_heard_ms = now_ms
             for id in set(voters.ids) - set(self.voters.ids):
                 self._retry_ms[id] = now_ms + self._timing.fetch_timeout_ms // 2
         if stands and not self.stands and self._deadline_ms == NEVER_MS:
-            self._restart_clock(now_ms)  # who does not stand for election stops looking at its clock
+            self._restart_clock(now_ms)  # a replica that could not be a candidate had no timer
         self.voters, self.stands = voters, stands
         self.votes, self.alone = voters.includes(self.me), voters.is_alone(self.me)
 
@@ -556,7 +554,7 @@ class Raft:
             self._agree(self.progress)
 
     def replica_heard(self, key: ReplicaKey, now_ms: int) -> None:
-        """A replica follows this leader."""
+        """Record that a replica has contacted this leader."""
         if self.progress is not None:
             self.progress.heard(key, self.voters, now_ms)
             if key.id in self._retry_ms and self.voters.includes(key):

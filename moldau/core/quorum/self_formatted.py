@@ -1,8 +1,8 @@
-"""The file `self-formatted` beside the metadata log: this node found an empty directory and formatted it by itself.
+"""The marker file `self-formatted`: this node found an empty directory and formatted it by itself.
 
 Such a node may be an old member that lost its disk. The file is empty until another cluster addresses the node as its
-member. From then on it holds that cluster's id, and the node does not start. Crash story: it is written before
-meta.properties, and replaced as a whole.
+member. From then on it holds that cluster's id, and the node does not start. Crash safety: it is written before
+meta.properties, and replaced atomically.
 """
 
 from __future__ import annotations

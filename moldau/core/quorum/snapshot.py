@@ -1,11 +1,11 @@
 """Snapshots of the metadata: `<end offset>-<epoch>.checkpoint` beside the log, Kafka's format.
 
     control batch   SnapshotHeader, KRaftVersion and Voters when voters are logged
-    data batches    the records that make the state again
+    data batches    the records that rebuild the state
     control batch   SnapshotFooter
 
-Crash story: a snapshot is written under another name and renamed when it is durable, so a file with this name is
-whole; older snapshots and the log before it go only after that. What a crash left half-written is removed at the next
+Crash safety: a snapshot is written under a temporary name and renamed once it is durable, so a file with this name is
+complete. Older snapshots and the log before it are deleted only after that. Partial files are removed at the next
 start.
 """
 
@@ -24,7 +24,7 @@ from moldau.core.quorum.voters import LOGGED_VOTERS, VoterSet, to_record
 
 log = logging.getLogger("moldau.quorum")
 
-# Records of one batch: small enough that encoding one does not hold the loop for long.
+# Records per batch: few enough that encoding one does not block the loop.
 BATCH_RECORDS = 500
 
 _NAME = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
@@ -94,11 +94,11 @@ class SnapshotStore:
         return self.find()
 
     def find(self) -> SnapshotId | None:
-        """The same, and nothing is removed."""
+        """The newest snapshot, without removing anything."""
         return max(self.ids(), default=None)
 
     def ids(self) -> list[SnapshotId]:
-        """All that are whole, oldest first."""
+        """All complete snapshots, oldest first."""
         return sorted(
             SnapshotId(int(found[1]), int(found[2])) for name in self._names() if (found := _NAME.fullmatch(name))
         )
@@ -107,7 +107,7 @@ class SnapshotStore:
         return self._files.read_file(f"{self._directory}/{id.file}")
 
     def read_piece(self, id: SnapshotId, position: int, size: int) -> tuple[bytes, int]:
-        """Bytes from a position on, and how many the snapshot has. Raises OSError."""
+        """Up to `size` bytes from `position`, and the snapshot's total size. Raises OSError."""
         handle = self._files.open_read(f"{self._directory}/{id.file}")
         try:
             return self._files.pread(handle, size, position), self._files.size(handle)
@@ -119,7 +119,7 @@ class SnapshotStore:
         self._files.write_file(f"{self._directory}/{id.file}", content)
 
     def forget_before(self, id: SnapshotId, still_read: Collection[SnapshotId] = ()) -> None:
-        """Remove older ones, but for those that others are reading: this one is in use."""
+        """Remove the snapshots older than `id`, except those that replicas are downloading."""
         for other in self.ids():
             if other < id and other not in still_read:
                 try:

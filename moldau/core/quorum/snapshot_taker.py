@@ -1,4 +1,4 @@
-"""When a snapshot of the metadata is due, and how one is written without holding the loop."""
+"""Decides when a metadata snapshot is due, and writes it without blocking the loop."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from moldau.core.quorum.voters import VoterSet
 
 log = logging.getLogger("moldau.quorum")
 
-# Each start appends something for every partition. One that had to replay more than this, and more than twice what the
-# newest snapshot holds, has a snapshot written: else each start would take longer than the one before.
+# Every start appends a record per partition. A start that replayed more than this, and more than twice the size of the
+# newest snapshot, triggers a snapshot. Otherwise each start would be slower than the last.
 REPLAY_BYTES = 256 * KIB
 
 
 class SnapshotTaker:
-    """`appended_bytes`: of the log since the last snapshot. `on_taken` hears of each one that is on the disk."""
+    """`appended_bytes` counts the log since the last snapshot. `on_taken` is called once a snapshot is on disk."""
 
     def __init__(
         self, store: SnapshotStore, host: Host, due_bytes: int, on_taken: Callable[[SnapshotId], None]
@@ -33,20 +33,20 @@ class SnapshotTaker:
         self._running = False
 
     def replayed(self, snapshot_size: int) -> None:
-        """A start had to replay all that was appended since a snapshot of this size."""
+        """Note that startup replayed the whole log after a snapshot of this size."""
         self._replayed_too_much = self.appended_bytes > max(REPLAY_BYTES, 2 * snapshot_size)
 
     @property
     def due(self) -> bool:
-        """Whether it is time for one, and none is being written."""
+        """Whether a snapshot is due, and none is being written."""
         return (self._replayed_too_much or self.appended_bytes >= self._due_bytes) and not self._running
 
     def take(self, id: SnapshotId, voters: VoterSet, values: Iterator[bytes], timestamp_ms: int) -> None:
-        """Write one, a batch a loop turn. Failures are logged and tried again after as many bytes."""
+        """Write a snapshot, one batch per loop iteration. A failure is logged, and retried when the next is due."""
         self._running = True
         self._replayed_too_much = False
         self.appended_bytes = 0
-        # Its batches are as old as the log's last one: who begins with it comes to the same as who read the log.
+        # Use the last record's timestamp, so that loading the snapshot gives the same image as replaying the log.
         self._go_on(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms), [])
 
     def _go_on(self, id: SnapshotId, batches: Iterator[bytes], done: list[bytes]) -> None:
@@ -63,4 +63,4 @@ class SnapshotTaker:
         if error is None:
             self._on_taken(id)
         else:
-            log.error("snapshot %s could not be written: %s; the log stays longer", id.file, error)
+            log.error("snapshot %s could not be written: %s; the log is kept until the next snapshot", id.file, error)

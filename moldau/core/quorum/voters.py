@@ -1,4 +1,4 @@
-"""The voters of the metadata quorum, and what a majority of them agrees on. Pure."""
+"""The voter set of the metadata quorum, its history in the log, and majorities. Pure."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ LOGGED_VOTERS = 1
 
 
 class ReplicaKey(NamedTuple):
-    """A voter: a node and the directory that holds its vote, so that a wiped disk is another voter."""
+    """A node id and its metadata directory id, so that a node with a wiped disk is a different voter."""
 
     id: int
     directory_id: bytes
 
     def __str__(self) -> str:
-        """As Kafka's messages have it."""
+        """The format of Kafka's error messages."""
         return f"ReplicaKey(id={self.id}, directoryId={uuid_text(self.directory_id)})"
 
     def matches(self, other: ReplicaKey) -> bool:
-        """Whether `other` is this one, as far as this one is known: a static voter has no directory id."""
+        """Whether `other` is this replica. A static voter has no directory id, and matches any."""
         return self.id == other.id and self.directory_id in (ZERO_UUID, other.directory_id)
 
 
 class VoterEndpoint(NamedTuple):
-    """Where a voter's controller listens, under the listener's name."""
+    """A controller listener of a voter."""
 
     name: str
     host: str
@@ -43,7 +43,7 @@ class VoterEndpoint(NamedTuple):
 
 
 class Voter(NamedTuple):
-    """One voter, where it is, and which levels of kraft.version it knows."""
+    """A voter, its endpoints and its supported range of kraft.version."""
 
     key: ReplicaKey
     endpoints: tuple[VoterEndpoint, ...] = ()
@@ -65,7 +65,6 @@ class VoterSet(NamedTuple):
 
     @property
     def majority(self) -> int:
-        """How many voters decide."""
         return len(self.voters) // 2 + 1
 
     def agrees(self, granted: Iterable[int]) -> bool:
@@ -78,7 +77,7 @@ class VoterSet(NamedTuple):
         return reached[self.majority - 1]
 
     def find(self, id: int) -> Voter | None:
-        """The voter of a node."""
+        """The voter with this node id."""
         return next((voter for voter in self.voters if voter.key.id == id), None)
 
     def includes(self, replica: ReplicaKey) -> bool:
@@ -91,22 +90,21 @@ class VoterSet(NamedTuple):
         return len(self.voters) == 1 and self.includes(replica)
 
     def with_voter(self, voter: Voter) -> VoterSet:
-        """The set with one voter more, or with what is new of one it has."""
+        """The set with this voter added or replaced."""
         others = tuple(each for each in self.voters if each.key.id != voter.key.id)
         return self._replace(voters=tuple(sorted((*others, voter))))
 
     def without(self, replica: ReplicaKey) -> VoterSet:
-        """The set with one voter less."""
         return self._replace(voters=tuple(voter for voter in self.voters if voter.key != replica))
 
 
 class VoterHistory:
-    """The voter sets of a log, each from the offset of its record on: the newest holds, committed or not."""
+    """The voter sets of a log by offset. The latest one is in effect, committed or not."""
 
     __slots__ = ("_sets",)
 
     def __init__(self, first: VoterSet, offset: int = -1) -> None:
-        """`offset` is -1 for voters that no record of the log names: static ones, or those a directory began with."""
+        """`offset` is -1 for voters that are not in the log: static ones, or those from formatting."""
         self._sets = [(offset, first)]
 
     @property
@@ -115,35 +113,32 @@ class VoterHistory:
 
     @property
     def offset(self) -> int:
-        """Of the record that made the newest set, or -1."""
+        """The offset of the latest set's record, or -1."""
         return self._sets[-1][0]
 
     def at(self, end_offset: int) -> VoterSet:
-        """The set that the log up to `end_offset` makes."""
+        """The set in effect for a log that ends at `end_offset`."""
         return next((voters for offset, voters in reversed(self._sets) if offset < end_offset), self._sets[0][1])
 
     def names(self, replica: ReplicaKey, high_watermark: int) -> bool:
-        """Whether a replica is a voter in the set that is committed, or in any later one: each may still hold."""
+        """Whether a replica is in the committed voter set or a later one; any of them may end up in effect."""
         later = [voters for offset, voters in self._sets if offset >= high_watermark]
         return any(voters.includes(replica) for voters in (self.at(high_watermark), *later))
 
     def add(self, offset: int, voters: VoterSet) -> None:
-        """A record at `offset` made another set."""
         self._sets.append((offset, voters))
 
     def truncate_to(self, end_offset: int) -> None:
-        """The log ends at `end_offset` now."""
         while len(self._sets) > 1 and self._sets[-1][0] >= end_offset:
             self._sets.pop()
 
     def forget_before(self, offset: int) -> None:
-        """Nobody asks for the set below `offset` any more."""
+        """Drop the sets that were superseded before `offset`."""
         while len(self._sets) > 1 and self._sets[1][0] < offset:
             self._sets.pop(0)
 
 
 def to_record(voters: VoterSet) -> VotersRecord:
-    """The control record that makes this voter set."""
     return VotersRecord(
         version=0,
         voters=[
@@ -159,7 +154,6 @@ def to_record(voters: VoterSet) -> VotersRecord:
 
 
 def from_record(record: VotersRecord) -> VoterSet:
-    """The voter set that a control record makes."""
     return VoterSet(
         tuple(
             Voter(

@@ -1,7 +1,7 @@
-"""What replicas of the metadata log say to each other, as Kafka's messages. Pure.
+"""Builds and parses the Kafka messages that quorum replicas exchange. Pure.
 
-Each message has one topic with one partition. Apache Kafka's process ends on INVALID_REQUEST as the error of a
-partition, so a request that cannot be understood is refused as a whole.
+Each message has one topic with one partition. Apache Kafka crashes on INVALID_REQUEST as a partition's error, so an
+invalid request gets a top-level error.
 """
 
 from __future__ import annotations
@@ -31,24 +31,24 @@ FETCH_NAMES_LEADER_SINCE = 17
 
 
 class Leadership(NamedTuple):
-    """Who leads in which epoch, as a message says it; -1 for nobody. `endpoints` where that is known."""
+    """An epoch and its leader (-1: none), with the leader's endpoints if known."""
 
     epoch: int
     leader_id: int
     endpoints: tuple[VoterEndpoint, ...] = ()
 
     def at(self, listener: str) -> tuple[int, str, int] | None:
-        """Where the leader listens for those who came by this listener."""
+        """The leader's (id, host, port) for a request that arrived on this listener."""
         if self.leader_id < 0:
             return None
         same = [endpoint for endpoint in self.endpoints if endpoint.name == listener]
         return next(((self.leader_id, each.host, each.port) for each in same or self.endpoints), None)
 
     def as_told_to(self, asker: int, led: int = -1) -> Leadership:
-        """The same for one node. `led`: the epoch of which it says itself that it leads or led it.
+        """The leadership to report to node `asker`. `led` is the epoch that the node itself claims to have led.
 
-        Nobody is told of any other that it leads it: it may have lost its disk, or resigned meanwhile. Nor of a leader
-        without where that is: who asks may not know it either. Apache Kafka's process ends on both.
+        A node is never named to itself as leader of another epoch: it may have lost its disk, or resigned. A leader is
+        never named without endpoints, which the node may not know. Apache Kafka crashes on either.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else Leadership(self.epoch, -1)
@@ -60,7 +60,7 @@ class Leadership(NamedTuple):
 def question(
     sending: Sending, cluster_id: str | None, me: ReplicaKey, end: LogEnd, mine: Iterable[VoterEndpoint]
 ) -> Any:
-    """The request for what one voter asks of another. `mine`: where this node's controller listens."""
+    """The Vote, BeginQuorumEpoch or EndQuorumEpoch request. `mine`: this node's controller endpoints."""
     to, epoch = sending.to.key, sending.epoch
     if sending.ask is Ask.BEGIN_EPOCH:
         begun = begin_quorum_epoch.BegunEpoch(0, to.directory_id, me.id, epoch)
@@ -93,7 +93,7 @@ def fetching(
     high_watermark: int,
     **limits: Any,
 ) -> fetch.FetchRequest:
-    """Ask the leader of `epoch` for what follows the end of this log."""
+    """A Fetch request to the leader of `epoch`, from the end of this log."""
     partition = fetch.FetchPartition(
         0,
         current_leader_epoch=epoch,
@@ -115,7 +115,7 @@ def fetching(
 def fetching_snapshot(
     cluster_id: str | None, me: ReplicaKey, epoch: int, id: SnapshotId, position: int, max_bytes: int
 ) -> fetch_snapshot.FetchSnapshotRequest:
-    """Ask the leader of `epoch` for a snapshot, from a byte on."""
+    """A FetchSnapshot request to the leader of `epoch`, from byte `position`."""
     asked = fetch_snapshot.AskedSnapshot(0, epoch, fetch_snapshot.SnapshotId(*id), position, me.directory_id)
     return fetch_snapshot.FetchSnapshotRequest(
         cluster_id, me.id, max_bytes, [fetch_snapshot.AskedTopic(TOPIC, [asked])]
@@ -123,7 +123,7 @@ def fetching_snapshot(
 
 
 def updating(cluster_id: str | None, epoch: int, voter: Voter) -> update_raft_voter.UpdateRaftVoterRequest:
-    """Tell the leader of `epoch` how this voter is to be reached."""
+    """An UpdateRaftVoter request with this voter's endpoints."""
     return update_raft_voter.UpdateRaftVoterRequest(
         cluster_id,
         epoch,
@@ -133,11 +133,11 @@ def updating(cluster_id: str | None, epoch: int, voter: Voter) -> update_raft_vo
     )
 
 
-# --- reading both ----------------------------------------------------------------------------------------------------
+# --- parsing ---------------------------------------------------------------------------------------------------------
 
 
 def partition_of(message: Any) -> Any:
-    """The one partition that a request or response is about; None when it is about others."""
+    """The metadata partition of a request or response; None if the message has anything else."""
     topics = message.responses if type(message) is fetch.FetchResponse else message.topics
     if len(topics) != 1 or len(topics[0].partitions) != 1:
         return None
@@ -149,7 +149,7 @@ def partition_of(message: Any) -> Any:
 
 
 _USUAL_NAMES = ("topic_name", "partition_index")
-# How the messages call the topic and the partition.
+# The field names of topic and partition, where they differ.
 _NAMES: dict[type[Any], tuple[str, str]] = {
     fetch.FetchTopic: ("topic", "partition"),
     fetch.FetchableTopicResponse: ("topic", "partition_index"),
@@ -159,7 +159,7 @@ _NAMES: dict[type[Any], tuple[str, str]] = {
 
 
 def leadership_of(response: Any, listener: str) -> Leadership | None:
-    """Who leads as the answer of another replica says; its listener's name is that of the one we asked."""
+    """The leadership that a response reports. Its endpoints get the name of the listener that the request used."""
     partition = partition_of(response)
     if partition is None:
         return None
@@ -173,7 +173,7 @@ def leadership_of(response: Any, listener: str) -> Leadership | None:
 
 
 def endpoints_of(named: Iterable[Any]) -> tuple[VoterEndpoint, ...]:
-    """Listeners as requests name them."""
+    """Convert a request's listeners."""
     return tuple(VoterEndpoint(each.name, each.host, each.port) for each in named)
 
 
@@ -202,7 +202,6 @@ def ended(code: ErrorCode, leads: Leadership, listener: str, version: int) -> en
 
 
 def fetched(partition: fetch.PartitionData, leads: Leadership, listener: str, version: int) -> fetch.FetchResponse:
-    """The answer to a Fetch; `partition` has what it is about."""
     partition.current_leader = fetch.LeaderIdAndEpoch(leads.leader_id, leads.epoch)
     topic = fetch.FetchableTopicResponse(TOPIC, TOPIC_ID, [partition])
     nodes = _nodes(fetch, leads, listener, version >= FETCH_NAMES_LEADER_SINCE)
@@ -212,7 +211,6 @@ def fetched(partition: fetch.PartitionData, leads: Leadership, listener: str, ve
 def snapshot_fetched(
     partition: fetch_snapshot.PartitionSnapshot, leads: Leadership, listener: str, version: int
 ) -> fetch_snapshot.FetchSnapshotResponse:
-    """The answer to a FetchSnapshot; `partition` has what it is about."""
     partition.current_leader = fetch_snapshot.LeaderIdAndEpoch(leads.leader_id, leads.epoch)
     topic = fetch_snapshot.TopicSnapshot(TOPIC, [partition])
     nodes = _nodes(fetch_snapshot, leads, listener, version >= 1)

@@ -1,1 +1,1 @@
-"""The partitions this broker hosts: high watermark, waiting producers and fetchers."""
+"""The replicas on this broker: leaders, followers, the ISR, the high watermark and delayed requests."""

@@ -1,7 +1,6 @@
-"""What a follower asks its leader for, from one Fetch to the next: the client side of a fetch session (KIP-227).
+"""The follower's side of a fetch session (KIP-227), like Kafka's FetchSessionHandler. Pure.
 
-A leader remembers what it was asked for. So a request names the partitions whose position has changed, and those that
-are no longer wanted. Pure. What the leader remembers is `fetch_sessions.py`'s.
+The leader remembers the previous request, so the next one lists only changed and removed partitions.
 """
 
 from __future__ import annotations
@@ -21,39 +20,37 @@ Key = tuple[bytes, int]  # topic id, partition
 
 
 class AskedSession:
-    """See the module."""
-
     __slots__ = ("_changed", "_epoch", "_forgotten", "_id", "_known")
 
     def __init__(self) -> None:
         self._id = NO_SESSION
         self._epoch = FULL_EPOCH
-        self._known: dict[Key, None] = {}  # what the leader remembers, or will once it has the last request
+        self._known: dict[Key, None] = {}  # in the leader's session, once it has the last request
         self._changed: dict[Key, None] = {}
         self._forgotten: dict[Key, None] = {}
 
     def __bool__(self) -> bool:
-        """Whether any partition is asked for."""
+        """Whether any partition is being fetched."""
         return bool(self._known or self._changed)
 
     @property
     def has_new(self) -> bool:
-        """Whether the next request, in the session that goes on, names partitions that the leader does not know."""
+        """Whether the next request is incremental and adds partitions to the session."""
         return self._epoch != FULL_EPOCH and not self._changed.keys() <= self._known.keys()
 
     def want(self, key: Key) -> None:
-        """Ask for a partition, from its present position on."""
+        """Include a partition, with its current offset, in the next request."""
         self._changed[key] = None
         self._forgotten.pop(key, None)
 
     def forget(self, key: Key) -> None:
-        """Ask for a partition no more."""
+        """Remove a partition from the session."""
         self._changed.pop(key, None)
         if self._known.pop(key, False) is None:
             self._forgotten[key] = None
 
     def fill_in(self, request: FetchRequest, ask: Callable[[Key], FetchPartition]) -> None:
-        """Say in a request what the leader does not know yet."""
+        """Write the session's id, epoch and changes into a request."""
         changed, self._changed = self._changed, {}
         self._known |= changed
         request.session_id, request.session_epoch = self._id, self._epoch
@@ -69,7 +66,7 @@ class AskedSession:
         self._forgotten.clear()
 
     def answered(self, response: FetchResponse) -> None:
-        """The leader went on with the session, or has begun one, or has no room for any."""
+        """Note whether the leader continued the session, created one, or had no room for one."""
         if response.session_id == NO_SESSION:
             self.begin_anew()
         elif self._epoch == FULL_EPOCH:
@@ -77,7 +74,7 @@ class AskedSession:
         self._id = response.session_id
 
     def begin_anew(self) -> None:
-        """Nobody knows what the leader remembers: the next request names everything, and ends the old session."""
+        """The leader's state is unknown: make the next request a full one, which closes the old session."""
         self._changed = {**self._known, **self._changed}
         self._known.clear()
         self._forgotten.clear()

@@ -1,13 +1,10 @@
-"""Conditional append: the log of a partition whose records are taken only if they follow the versions of their keys.
+"""Conditional append: a log wrapper that accepts records only if they continue the versions of their keys.
 
-Stands where the log stands for who appends (`Partition.appends`), so topics without a condition pay nothing for it. It
-is decided on the end of the log, not on what is committed: two writers that expect the same version cannot both be
-taken. The answer waits for the commit, as always.
+It replaces the log as `Partition.appends`, so other topics pay nothing. The check is against the log end, not the high
+watermark, so two writers that expect the same version cannot both succeed. The response still waits for the commit.
 
-A broker that takes over a partition has most of the index from when it followed (`standby.py`). It loads the rest in
-slices, while others are served. Until then nothing is taken.
-
-Lives here: the order of decisions. What a batch may do is `core.log.versions.index`'s.
+A new leader has most of the `VersionIndex` from its time as follower. It loads the rest in slices, and rejects appends
+until then.
 """
 
 from __future__ import annotations
@@ -31,16 +28,16 @@ from moldau.core.replication.standby import Standby
 
 log = logging.getLogger("moldau.replication")
 
-# Clients look for the leader again, and come back.
+# Clients refresh their metadata and retry.
 _LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The versions of its keys are being loaded")
 
 
 def _nothing() -> None:
-    """Only its turn matters."""
+    """Empty work, to schedule its callback."""
 
 
 class ConditionalLog:
-    """See the module. `append` is called as that of `PartitionLog`, with batches that have passed the gate."""
+    """Has the `append` of `PartitionLog`, for batches that have passed the validation queue."""
 
     __slots__ = ("_end_offset", "_in_background", "_keeper", "_log", "_refusal", "index")
 
@@ -54,9 +51,9 @@ class ConditionalLog:
         has_time: bool = True,
         standby: Standby | None = None,
     ) -> None:
-        """`at_once`: load all of it now, since nobody is served yet. `has_time`: for a slice in this turn of the loop.
+        """`at_once`: load everything now, at startup. `has_time`: a slice fits into this loop iteration.
 
-        `standby`: what this broker knew as a follower.
+        `standby`: the index that this broker built as a follower.
         """
         self._log = partition_log
         self._in_background = in_background
@@ -65,14 +62,14 @@ class ConditionalLog:
         self.index, self._keeper, slices = standby.take_over()
         self._refusal: Refusal | None = _LOADING
         self._end_offset = partition_log.end_offset
-        has_time = has_time or not partition_log.end_offset  # a new topic takes records at once
+        has_time = has_time or not partition_log.end_offset  # a new topic accepts records at once
         while has_time and self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
             pass
         if self._refusal is _LOADING:
             in_background(_nothing, partial(self._load_on, slices))
 
     def _load(self, slices: Iterator[None]) -> bool:
-        """Load a slice; whether there are more."""
+        """Load a slice; True if more remain."""
         partition_log = self._log
         try:
             next(slices)
@@ -83,14 +80,14 @@ class ConditionalLog:
             self._end_offset = partition_log.end_offset
             self._refusal = None
         except (CorruptData, OSError) as error:
-            # An index with holes would take a version twice.
+            # An incomplete index would accept a version twice.
             text = f"The versions of its keys are not known, since the log cannot be read: {error}"
-            log.error("%s takes no records: %s", partition_log.directory, text)
+            log.error("%s rejects all records: %s", partition_log.directory, text)
             self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, text)
         return self._refusal is _LOADING
 
     def _load_on(self, slices: Iterator[None], _: object, _failure: BaseException | None) -> None:
-        """In a later turn of the loop: the next slice."""
+        """Load the next slice, in a later loop iteration."""
         if not self._log.offline and self._load(slices):
             self._in_background(_nothing, partial(self._load_on, slices))
 
@@ -109,7 +106,7 @@ class ConditionalLog:
         if isinstance(claims, Refusal):
             return claims
         producer_id = header[PRODUCER_ID] if header[ATTRIBUTES] & TRANSACTIONAL else NO_PRODUCER
-        if not self._is_known(header):  # else the log says so
+        if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
             verdict = self.index.judge(claims, producer_id)
             if isinstance(verdict, Refusal):
                 return verdict
@@ -123,7 +120,7 @@ class ConditionalLog:
         return outcome
 
     def catch_up(self) -> None:
-        """Have the index follow what else happened to the log: writes that failed, records that were deleted."""
+        """Update the index after failed writes and deleted records."""
         partition_log, index = self._log, self.index
         if partition_log.end_offset < self._end_offset:
             index.take_back(partition_log.end_offset)
@@ -133,7 +130,7 @@ class ConditionalLog:
         index.keys_max = partition_log.config.append_keys_max
 
     def _is_known(self, header: tuple[int, ...]) -> bool:
-        """Whether the producer sent just this batch before, by its sequence."""
+        """Whether the sequence numbers show that this batch is a retry."""
         _, _, _, _, _, _, delta, _, _, producer_id, epoch, sequence, _ = header
         state = self._log.producers.state(producer_id) if producer_id >= 0 else None
         if state is None or state[0] != epoch or sequence < 0:

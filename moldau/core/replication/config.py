@@ -1,4 +1,4 @@
-"""The options of replication between brokers. Names and defaults are Kafka's."""
+"""Configuration of replication between brokers."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ class ReplicationConfig:
         500,
         at_least=0,
         at_most=INT_MAX,
-        doc="How long a leader may wait for new records before it answers a follower.",
+        doc="How long a leader may wait for new records before it responds to a follower.",
     )
     fetch_min_bytes: int = option(
         "replica.fetch.min.bytes",
         1,
         at_least=0,
         at_most=INT_MAX,
-        doc="A leader answers a follower as soon as it has this many bytes.",
+        doc="A leader responds to a follower as soon as it has this many bytes.",
     )
     fetch_backoff_ms: int = option(
         "replica.fetch.backoff.ms",
@@ -65,12 +65,12 @@ class ReplicationConfig:
         "replica.selector.class",
         "",
         choices=("", RACK_AWARE),
-        doc=f"With {RACK_AWARE} consumers are sent to a replica in their rack (client.rack) to read from.",
+        doc=f"With {RACK_AWARE} consumers read from a replica in their own rack (client.rack).",
     )
     socket_timeout_ms: int = option(
         "replica.socket.timeout.ms",
         30_000,
         at_least=1,
         at_most=INT_MAX,
-        doc="How long a follower waits for an answer of its leader.",
+        doc="How long a follower waits for a response from its leader.",
     )

@@ -1,6 +1,6 @@
-"""Where a follower's log and its leader's agree: how much a follower cuts off, and where it begins anew.
+"""Where a follower truncates its log, or restarts it, to match the leader. Pure.
 
-Pure. Both logs hold the same batches as far as they have the same leader epochs at the same offsets (KIP-101, KIP-595).
+Two logs are identical as far as they have the same leader epochs at the same offsets (KIP-101, KIP-595).
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from moldau.core.log.epochs import UNDEFINED, LeaderEpochs
 
 
 def where_to_cut(epochs: LeaderEpochs, end_offset: int, leader_epoch: int, leader_end: int) -> int:
-    """Where a log ends after the cut, whose leader says that `leader_epoch` ended at `leader_end`.
+    """The offset to truncate to, given that `leader_epoch` ends at `leader_end` on the leader.
 
-    When this log does not know that epoch it is cut where the one before it ended, and the leader is asked again.
+    If this log lacks that epoch, it is truncated to the end of the previous one, and the follower fetches again.
     """
     known, known_end = epochs.end_offset_for(leader_epoch, end_offset)
     if known == UNDEFINED:
@@ -25,23 +25,21 @@ def where_to_cut(epochs: LeaderEpochs, end_offset: int, leader_epoch: int, leade
 
 
 class Way(Enum):
-    """How a follower goes on whose position its leader does not have."""
+    """What a follower does after OFFSET_OUT_OF_RANGE."""
 
-    CUT = "cut the log to the offset"
+    CUT = "truncate the log to the offset"
     ANEW = "empty the log, and begin at the offset"
-    GO_ON = "ask again"
+    GO_ON = "fetch again"
 
 
 class Step(NamedTuple):
-    """What to do next."""
-
     way: Way
     offset: int
 
 
 def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> Step:
-    """The leader's log does not hold `end_offset`, where this one ends."""
-    if leader_end < end_offset:  # an unclean election: what is behind is lost there
+    """The action for a follower whose `end_offset` is outside the leader's log."""
+    if leader_end < end_offset:  # an unclean election lost the records after it
         return Step(Way.CUT, leader_end)
     if leader_start > end_offset:
         return Step(Way.ANEW, leader_start)

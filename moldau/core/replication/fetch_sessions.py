@@ -1,12 +1,8 @@
-"""Fetch sessions (KIP-227): the broker keeps what a reader asked for, so that neither side has to repeat it.
+"""The broker's cache of incremental fetch sessions (KIP-227). Pure: time and randomness are arguments.
 
-Lives here: which sessions there are and who has to go for a new one, their epochs, the partitions of each, and which
-of these have something to say. Pure: time and randomness are arguments. What never lives here: reading a log,
-requests, waiting for bytes.
-
-A partition of a session is *due* or quiet. It is due when the reader has just asked for it anew, when its last answer
-held records or an error, or when something happened to it since; a quiet one is not looked at, however many there are:
-it stands among the `fetch_waiters` of its partition and becomes due when that tells it to.
+A session's partition is *due* if the request changed it, its last response had records or an error, or it has changed
+since. All others are idle and cost nothing per request: they wait among their partition's `fetch_waiters`, and become
+due when notified.
 """
 
 from __future__ import annotations
@@ -19,35 +15,35 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchTopic, ForgottenTopic, PartitionData
 
 NO_SESSION = 0
-FULL_EPOCH = 0  # names everything anew, and asks for a session
-FINAL_EPOCH = -1  # no session, and the end of the one that is named
+FULL_EPOCH = 0  # a full fetch that asks for a new session
+FINAL_EPOCH = -1  # no session; closes the one that is named
 EPOCH_MAX = 0x7FFF_FFFF
 
-UNHEARD = -2  # no epoch that a follower names
+UNHEARD = -2  # a broker epoch that no follower sends
 
-EVICTION_MS = 120_000  # a session that was not used for so long is stale; a younger one is not taken for its size
-SESSION_BYTES = 1024  # about what they take in memory
+EVICTION_MS = 120_000  # a session unused for this long is stale; a younger one is not evicted for being small
+SESSION_BYTES = 1024  # approximate memory use
 PARTITION_BYTES = 800  # its key and its topic's name come on top of that
 
 Key = tuple[str | bytes, int]  # topic name, or its id in sessions of version 13 and later; partition
-Place = tuple[str, bytes, FetchPartition]  # topic name, topic id (one of the two), what is asked
+Place = tuple[str, bytes, FetchPartition]  # topic name, topic id (only one is set), request
 
 
 class SessionWaiter(Protocol):
-    """A fetch of the session that waits for bytes."""
+    """A delayed fetch of the session."""
 
     def moved(self, part: SessionPartition) -> None:
-        """More may be readable of `part` now, or less; it no longer stands among its partition's waiters."""
+        """The readable range of `part` may have changed. It is no longer among its partition's waiters."""
 
     def replaced(self) -> None:
-        """The session goes on with a later request."""
+        """A later request of the session has arrived."""
 
     def answer(self) -> None:
-        """Answer with what there is: the session is about to end."""
+        """Respond with what is available: the session is about to close."""
 
 
 class SessionPartition:
-    """What the reader asked of one partition, and what it was told last. One of the partition's `fetch_waiters`."""
+    """One partition of a session: the request for it, and the offsets last sent. A `FetchWaiter`."""
 
     __slots__ = (
         "asked",
@@ -69,11 +65,11 @@ class SessionPartition:
         self.asked = asked
         self.high_watermark = -1
         self.log_start_offset = -1
-        self.turn = 0  # its place in the order of answers
+        self.turn = 0  # its rank in responses
         self.partition: Any = None  # the hosted `Partition`, once it was found
 
     def watch(self) -> None:
-        """Become due when the partition has news."""
+        """Become due when the partition changes."""
         self.partition.waiters_of(self.session.follower)[self] = None
 
     def unwatch(self) -> None:
@@ -81,7 +77,7 @@ class SessionPartition:
             self.partition.waiters_of(self.session.follower).pop(self, None)
 
     def advanced(self, partition: Any) -> None:
-        """The partition has news."""
+        """The partition has changed."""
         partition.waiters_of(self.session.follower).pop(self, None)
         session = self.session
         session.due[self] = None
@@ -89,12 +85,12 @@ class SessionPartition:
             session.waiter.moved(self)
 
     def committed(self) -> None:
-        """The high watermark moved on, which the next answer to the follower says."""
+        """The high watermark advanced; the next response to the follower reports it."""
         self.session.due[self] = None
 
 
 class FetchSession:
-    """One reader's partitions. Made and ended by `FetchSessions`."""
+    """One consumer's or follower's partitions. Created and closed by `FetchSessionCache`."""
 
     __slots__ = (
         "_turn",
@@ -119,14 +115,14 @@ class FetchSession:
     def __init__(self, session_id: int, now_ms: int, *, by_id: bool) -> None:
         self.id = session_id
         self.by_id = by_id
-        self.owner = ""  # the principal that began it: nobody else may go on with it
-        self.follower = -1  # the id of the broker that copies, or -1 for a consumer
-        self.follower_epoch = -1  # the epoch of its registration, as its last request named it
-        self.alone = 0  # answers in a row for which no second record came while the follower waited for one
-        self.epoch = 1  # what the next request has to say
+        self.owner = ""  # the principal that created it; no other may use it
+        self.follower = -1  # the follower's broker id, or -1 for a consumer
+        self.follower_epoch = -1  # the broker epoch in its last request
+        self.alone = 0  # consecutive responses for which waiting brought no second record
+        self.epoch = 1  # expected in the next request
         self.created_ms = self.used_ms = now_ms
         self.evictable = False
-        self.rings_ms = 0  # when its timer rings; 0: there is none
+        self.rings_ms = 0  # when its timer fires; 0 if there is none
         self.size = 0  # partitions at its last use
         self.weight = SESSION_BYTES
         self.partitions: dict[Key, SessionPartition] = {}
@@ -135,7 +131,7 @@ class FetchSession:
         self._turn = 0
 
     def add(self, topic: str, topic_id: bytes, asked: FetchPartition) -> SessionPartition:
-        """A partition that is not in it yet, behind all others."""
+        """Add a new partition, last in the response order."""
         part = SessionPartition(self, topic, topic_id, asked)
         name = topic_id if self.by_id else topic
         self.partitions[name, asked.partition] = part
@@ -145,7 +141,7 @@ class FetchSession:
         return part
 
     def update(self, topics: list[FetchTopic], forgotten: list[ForgottenTopic]) -> None:
-        """Take new positions, new partitions and what is to be forgotten."""
+        """Apply an incremental request: new offsets, added and forgotten partitions."""
         partitions, due, by_id = self.partitions, self.due, self.by_id
         for topic in topics:
             name = topic.topic_id if by_id else topic.topic
@@ -156,7 +152,7 @@ class FetchSession:
                 else:
                     part.asked = asked
                     due[part] = None
-                    if self.follower >= 0:  # who asks anew drops the answer that is on its way
+                    if self.follower >= 0:  # a follower that sends a new offset discards the response in flight
                         part.high_watermark = -1
         for gone in forgotten:
             name = gone.topic_id if by_id else gone.topic
@@ -177,28 +173,24 @@ class FetchSession:
         )
 
     def doubt(self) -> None:
-        """The leader may not know all positions of the follower: they count again with its next request."""
+        """The leader's view of the follower's offsets may be stale: process them all again with its next request."""
         self.follower_epoch = UNHEARD
 
     def registered_as(self, follower_epoch: int) -> None:
-        """A follower that registers anew goes on with its session: its old positions count for the new epoch too.
-
-        So they do after `doubt`.
-        """
+        """Make every partition due if the follower's broker epoch changed, or the offsets were invalidated."""
         if follower_epoch != self.follower_epoch:
             self.follower_epoch = follower_epoch
             self.due = dict.fromkeys(self.partitions.values())
 
     def due_in_order(self) -> list[SessionPartition]:
-        """What is due, in the order of answers."""
+        """The due partitions, in response order."""
         due = self.due
         return sorted(due, key=_turn) if len(due) > 1 else list(due)
 
     def must_send(self, part: SessionPartition, answer: PartitionData) -> bool:
-        """Whether `answer` has news for the reader, which counts as told then.
+        """Whether `answer` belongs in the incremental response; if so, it counts as sent.
 
-        What brought records goes behind all others, so that none starves. A partition that has nothing more to say
-        becomes quiet.
+        A partition that returned records moves to the end, so that none starves. One that is caught up becomes idle.
         """
         changed = False
         if answer.high_watermark != part.high_watermark:
@@ -208,7 +200,7 @@ class FetchSession:
             part.log_start_offset = answer.log_start_offset
             changed = True
         if answer.error_code or answer.diverging_epoch.epoch >= 0:
-            part.high_watermark = -1  # told again when the error is gone, or the reader's log was cut
+            part.high_watermark = -1  # resend it after the error or the truncation
             return True
         if answer.records:
             self._turn = part.turn = self._turn + 1
@@ -222,24 +214,23 @@ class FetchSession:
         return changed
 
     def gave_records(self, part: SessionPartition, high_watermark: int, log_start_offset: int) -> None:
-        """What `must_send` does for an answer that holds records of one partition only."""
+        """The fast path of `must_send`, for a response with records of a single partition."""
         part.high_watermark, part.log_start_offset = high_watermark, log_start_offset
         self._turn = part.turn = self._turn + 1
 
     @property
     def fresh(self) -> bool:
-        """The answer that begins it is its only one so far."""
+        """Whether the session has had only its first response."""
         return self.epoch == 1
 
     def send_again(self, topic: str, topic_id: bytes, index: int) -> None:
-        """The reader did not get what `must_send` said it has to hear of a partition: it hears it next time."""
+        """A partition was dropped from the response after `must_send`: include it in the next one."""
         part = self.partitions.get((topic_id if self.by_id else topic, index))
         if part is not None:
             part.high_watermark = -1
             self.due[part] = None
 
     def close(self) -> None:
-        """Nobody will ask for it any more."""
         for part in self.partitions.values():
             part.unwatch()
 
@@ -251,8 +242,8 @@ class FetchSessions:
         self._slots = slots
         self._bytes_max = bytes_max
         self._random = random
-        self._sessions: OrderedDict[int, FetchSession] = OrderedDict()  # the one used last stands last
-        self._smallest_evictable = 0  # no session that may go for its size is smaller
+        self._sessions: OrderedDict[int, FetchSession] = OrderedDict()  # least recently used first
+        self._smallest_evictable = 0  # a lower bound of the sizes of evictable sessions
         self.bytes_used = 0
         self.partitions = 0
         self.evictions = 0
@@ -264,7 +255,7 @@ class FetchSessions:
         return self._sessions.get(session_id)
 
     def remove(self, session_id: int) -> None:
-        """End a session, if there is one of that id. A fetch of it that waits is answered."""
+        """Close a session if it exists, and complete its delayed fetch."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self.bytes_used -= session.weight
@@ -274,7 +265,7 @@ class FetchSessions:
             session.close()
 
     def create(self, places: list[Place], now_ms: int, *, by_id: bool) -> FetchSession | None:
-        """A session of these partitions, named once each and in their order; None when there is no room."""
+        """Create a session of these distinct partitions, in this order; None if the cache is full."""
         size = len(places)
         weight = SESSION_BYTES + size * PARTITION_BYTES + sum(len(name or topic_id) for name, topic_id, _ in places)
         if not self._fits(weight, now_ms) or not self._has_slot(size, now_ms):
@@ -288,7 +279,7 @@ class FetchSessions:
         return session
 
     def resume(self, session_id: int, epoch: int, *, by_id: bool) -> FetchSession | ErrorCode:
-        """The session that a request goes on with, or why there is none."""
+        """The session of an incremental request, or the error."""
         session = self._sessions.get(session_id)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -301,7 +292,7 @@ class FetchSessions:
     def update(
         self, session: FetchSession, topics: list[FetchTopic], forgotten: list[ForgottenTopic], now_ms: int
     ) -> bool:
-        """Take what a request changes; False when the session had to go, since it holds nothing or too much."""
+        """Apply an incremental request; False if the session was closed because it is empty or too large."""
         before = session.weight
         session.update(topics, forgotten)
         grown = session.weight - before
@@ -314,7 +305,7 @@ class FetchSessions:
         return False
 
     def go_on(self, session: FetchSession, part: SessionPartition, asked: FetchPartition, now_ms: int) -> None:
-        """What `update` does for a request that names one partition of the session and nothing else; its epoch too."""
+        """The fast path of `update` for a request with a single known partition. Also advances the epoch."""
         part.asked = asked
         part.high_watermark = -1
         session.due[part] = None
@@ -322,17 +313,17 @@ class FetchSessions:
         self._use(session, now_ms)
 
     def doubt(self, follower: int, topics: list[FetchTopic]) -> None:
-        """A follower names positions outside of its sessions.
+        """A follower sent offsets outside its sessions.
 
-        The request may be an old one that came late, so that the positions are old as well. The sessions do not repeat
-        what has not changed: from their next requests on it counts again.
+        That request may be a late one with stale offsets. Sessions do not repeat unchanged offsets, so those must be
+        processed again with their next requests.
         """
         for session in self._sessions.values():
             if session.follower == follower and session.has_any(topics):
                 session.doubt()
 
     def _use(self, session: FetchSession, now_ms: int) -> None:
-        """It was used now, and may have another size."""
+        """Mark a session as just used, and update its size."""
         self._sessions.move_to_end(session.id)
         session.used_ms = now_ms
         size = len(session.partitions)
@@ -345,7 +336,7 @@ class FetchSessions:
             self._smallest_evictable = min(self._smallest_evictable, size)
 
     def _fits(self, more: int, now_ms: int) -> bool:
-        """Whether there is room for so many bytes more; stale sessions make room."""
+        """Whether `more` bytes fit, after evicting stale sessions."""
         while self.bytes_used + more > self._bytes_max:
             oldest = next(iter(self._sessions.values()), None)
             if oldest is None or now_ms - oldest.used_ms <= EVICTION_MS:
@@ -354,7 +345,7 @@ class FetchSessions:
         return True
 
     def _has_slot(self, size: int, now_ms: int) -> bool:
-        """Whether there is a free slot, or one that somebody has to give up: who was silent, or asks for less."""
+        """Whether a slot is free, or can be freed by evicting a stale or smaller session."""
         sessions = self._sessions
         if len(sessions) < self._slots:
             return True
@@ -364,7 +355,7 @@ class FetchSessions:
         if now_ms - oldest.used_ms > EVICTION_MS:
             self._evict(oldest)
             return True
-        if size <= self._smallest_evictable:  # without a look: nobody would have to go
+        if size <= self._smallest_evictable:  # no scan needed: no evictable session is smaller
             return False
         least = min((session for session in sessions.values() if session.evictable), key=_size, default=None)
         self._smallest_evictable = EPOCH_MAX if least is None else least.size
@@ -385,7 +376,7 @@ class FetchSessions:
 
 
 def next_epoch(epoch: int) -> int:
-    """What follows an epoch: at the end of the numbers comes 1 again, since 0 asks for a new session."""
+    """The next session epoch. It wraps to 1, because 0 asks for a new session."""
     return 1 if epoch == EPOCH_MAX else epoch + 1
 
 

@@ -1,8 +1,4 @@
-"""One partition that another broker leads: its batches are taken over as they are.
-
-Lives here: what becomes of a leader's answer for one partition. Which partitions are asked for when is `stream.py`'s,
-where a log is cut `cutting.py`'s.
-"""
+"""A follower replica: applies the leader's fetch responses to the local log, with the batches unchanged."""
 
 from __future__ import annotations
 
@@ -21,11 +17,11 @@ log = logging.getLogger("moldau.replication")
 
 FIRST_BACKOFF_MS = 50
 
-_HELD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Its files change their place, and cannot be cut meanwhile")
+_HELD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The log is being moved, and cannot be truncated meanwhile")
 
 
 class Follower(Replica):
-    """See the module. The listener of its log."""
+    """The follower of one partition, and the listener of its log."""
 
     __slots__ = (
         "_committed",
@@ -51,16 +47,16 @@ class Follower(Replica):
         committed: int,
         renew: Callable[[Follower, int], PartitionLog],
     ) -> None:
-        """`committed`: up to where the log is known to be committed. `renew` replaces the log by an empty one."""
+        """`committed`: the last known high watermark. `renew` replaces the log with an empty one."""
         super().__init__(partition_log, leader_epoch, internal=internal)
         self.leader = leader
         self._committed = committed
-        self._leader_start = 0  # where the leader's log begins, as it said last
-        self._heard = False  # the leader has told its high watermark
+        self._leader_start = 0  # the leader's last reported log start offset
+        self._heard = False  # the leader has reported its high watermark
         self._renew = renew
         self.on_settled: Callable[[Follower], None] | None = None
-        self.on_begins_later: Callable[[Follower], None] | None = None  # the leader does not know yet
-        self.failed = False  # a write has failed since its stream looked last
+        self.on_begins_later: Callable[[Follower], None] | None = None  # to report a new log start offset
+        self.failed = False  # a write failed since the fetcher last checked
         self.backoff_ms = 0
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
@@ -68,21 +64,21 @@ class Follower(Replica):
         partition_log.replicated_offset = self.high_watermark
         self._follow_watermark()
 
-    # -- asking
+    # -- fetching
 
     @property
     def settled(self) -> bool:
-        """Everything that came is where it counts: on the disk, or for page-cache topics written."""
+        """Whether everything fetched is synced, or for page-cache topics written."""
         return self.own_end == self.log.end_offset and not self.log.unmade
 
     @property
     def cutting(self) -> bool:
-        """The end of the log is still being cut off: there is nothing to ask for yet."""
+        """Whether a truncation is still running, so that fetching must wait."""
         return self.log.long_cut is not None
 
     @property
     def caught_up(self) -> bool:
-        """Whether it has all that is committed, as far as the leader has said."""
+        """Whether the log reaches the leader's last reported high watermark."""
         return self.log.end_offset >= self._committed
 
     @property
@@ -91,7 +87,7 @@ class Follower(Replica):
         return self._heard and self.own_end >= self._committed
 
     def ask(self, bytes_max: int) -> FetchPartition:
-        """What to ask the leader for."""
+        """This partition's part of the next Fetch request."""
         partition_log = self.log
         return FetchPartition(
             self.index,
@@ -104,14 +100,14 @@ class Follower(Replica):
         )
 
     def delay(self, now_ms: int, backoff_max_ms: int) -> None:
-        """Ask again later; each failure in a row doubles the wait."""
+        """Back off; each consecutive failure doubles the wait."""
         self.backoff_ms = min(max(2 * self.backoff_ms, FIRST_BACKOFF_MS), backoff_max_ms)
         self.retry_at_ms = now_ms + self.backoff_ms
 
-    # -- taking over
+    # -- applying responses
 
     def take(self, answer: PartitionData) -> Refusal | None:
-        """Take over what the leader answered without an error."""
+        """Apply a successful fetch response."""
         if answer.diverging_epoch.epoch >= 0:
             if self.log.in_flight is not None:
                 return _HELD
@@ -136,22 +132,19 @@ class Follower(Replica):
         records, own = answer.records, self.log
         found = first_offsets(records)
         if found is not None and found[0] < own.end_offset <= found[1] and own.start_offset == own.end_offset:
-            # The leader's log begins within this batch. What this one still has on the disk was deleted.
+            # The leader's log starts inside this batch, and the local records before it were deleted.
             self.begin_anew(found[0])
         return append_replicated(self.log, records, self.leader_epoch)
 
     def cut(self, offset: int, leader_start: int = 0) -> None:
-        """End the log at `offset`: the leader has nothing behind it, or something else.
-
-        One that begins behind `offset` has nothing in common with the leader's, and begins anew where that one does.
-        """
+        """Truncate to `offset`. A log that starts after it is emptied, and restarts at `leader_start`."""
         partition_log = self.log
         if offset >= partition_log.end_offset:
             return
         level = logging.WARNING if offset < self.high_watermark else logging.INFO
         log.log(
             level,
-            "%s-%d: cut from offset %d to %d, as its leader (broker %d, epoch %d) has it",
+            "%s-%d: truncating from offset %d to %d to match its leader (broker %d, epoch %d)",
             self.topic,
             self.index,
             partition_log.end_offset,
@@ -168,7 +161,7 @@ class Follower(Replica):
         self.notify_fetchers()
 
     def begin_anew(self, offset: int) -> None:
-        """Empty the log, and let it begin at `offset`."""
+        """Replace the log with an empty one that starts at `offset`."""
         self.log.listener = None
         self.log = self._renew(self, offset)
         self.log.listener = self
@@ -185,19 +178,19 @@ class Follower(Replica):
                 self.notify_fetchers()
 
     def _follow_start(self) -> None:
-        """Begin where the leader's log does, as far as that is committed here."""
+        """Adopt the leader's log start offset, up to the local high watermark."""
         start_offset = min(self._leader_start, self.high_watermark)
         if start_offset > self.log.start_offset:
             self.log.advance_start_offset(start_offset)
 
     def reconfigure(self, config: LogConfig) -> None:
-        """Go by other settings from the next append on."""
+        """Use this config from the next append on."""
         self.log.reconfigure(config)
         self.synced_only = self.log.durable
         self._tell()
 
     def close(self) -> None:
-        """It goes away, or this broker is to lead it."""
+        """Stop following: the replica is removed, or becomes leader."""
         self.closed = True
         self.log.finish_cut()
         self.log.last_watermark = self.high_watermark
@@ -206,7 +199,7 @@ class Follower(Replica):
             self.log.listener = None
         self.notify_fetchers()
 
-    # -- the log's calls (`core.log.listener`)
+    # -- LogListener
 
     def on_written(self) -> None:
         self.backoff_ms = 0
@@ -222,7 +215,7 @@ class Follower(Replica):
         if self.on_begins_later is not None:
             self.on_begins_later(self)
 
-    def on_failed(self, error: ErrorCode) -> None:  # noqa: ARG002 - what was cut off is asked for again
+    def on_failed(self, error: ErrorCode) -> None:  # noqa: ARG002 - the lost records are fetched again
         self.failed = True
         self.notify_fetchers()
         self._tell()

@@ -1,11 +1,7 @@
-"""The gate of a partition whose topic looks at records before they are stored: in what order batches pass it.
+"""Keeps a partition's batches in order while their records are validated or recompressed. Pure.
 
-A small batch is looked at in the call that brings it; a larger one by a `Recoder`, off the loop, and what comes
-behind it waits until it is through: batches are appended in the order they came. Topics without such rules have no
-gate (`Partition.gate` is None).
-
-Lives here: who waits for whom, and the bound of what is held back. Pure. What never lives here: the rules themselves
-(`core.log.record_rules`), processes, appending.
+A small batch is validated inline. A larger one is processed off the loop, and later batches wait for it, within a
+memory limit. Topics without record rules have no queue (`Partition.gate` is None).
 """
 
 from __future__ import annotations
@@ -29,25 +25,25 @@ from moldau.core.protocol.compression import TooLarge
 
 log = logging.getLogger("moldau.replication")
 
-# What is looked at on the spot: a way to another process and back costs as much as this.
+# The limits for inline validation: a round trip to another process costs about as much.
 SMALL_BYTES = 4 * KIB
 SMALL_UNPACKED = 8 * KIB
 SMALL_COUNT = 32
 
-FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches wait for their records to be looked at")
+FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
 
 Then = Callable[[Outcome], None]
 
 
 class Recoder(Protocol):
-    """Looks at the records of large batches, elsewhere."""
+    """Validates and recompresses large batches off the loop."""
 
     def submit(self, job: Job, done: Then) -> None:
-        """`done` is called later, on the loop, in the order of the jobs or another."""
+        """Call `done` later, on the loop. Jobs may complete in any order."""
 
 
 class Gates:
-    """What all gates of a broker share. `bytes_max` bounds what they hold back together."""
+    """What all validation queues of a broker share. `bytes_max` limits their total size."""
 
     def __init__(self, recoder: Recoder, clock: Clock, bytes_max: int) -> None:
         self.recoder = recoder
@@ -57,7 +53,7 @@ class Gates:
 
 
 class _Held:
-    """A batch that waits: for what becomes of it, or for those before it."""
+    """A batch that waits for its own validation, or for earlier batches."""
 
     __slots__ = ("deadline_ms", "outcome", "size", "then")
 
@@ -69,7 +65,7 @@ class _Held:
 
 
 class Gate:
-    """See the module. `rules` are None when the topic has none any more, and the last batches still pass."""
+    """One partition's queue. `rules` is None if the topic's rules were removed while batches still wait."""
 
     __slots__ = ("_gates", "_place", "_queue", "_releasing", "config", "rules")
 
@@ -83,19 +79,19 @@ class Gate:
 
     @property
     def waiting(self) -> bool:
-        """Some batch is held back."""
+        """Whether any batch is queued."""
         return bool(self._queue)
 
     def glance(self, batch: Buffer) -> Claimed | None:
-        """A small batch with versions and nothing else about it, if that can pass now. None: ask `take`."""
+        """The fast path for a small batch whose only rule is key versions. None: use `take`."""
         if self._queue or self.rules is not record_rules.VERSIONS or len(batch) > SMALL_BYTES:
             return None
         return record_rules.glance(bytes(batch), SMALL_COUNT)
 
     def take(self, batch: Buffer, then: Then, deadline_ms: int, *, transactional: bool = False) -> Outcome | None:
-        """What to append now, or why not. None: it is held back, and `then` is called with either, once.
+        """The batch to append now, or an error. None if it was queued; `then` is later called once with either.
 
-        A `transactional` batch is of a request with a transactional id.
+        `transactional`: the request has a transactional id.
         """
         config, gates = self.config, self._gates
         size = validator.examine(
@@ -112,7 +108,7 @@ class Gate:
                 now_ms = gates.clock.wall_ms()
                 return record_rules.apply(rules, batch[:size], now_ms, self._place, SMALL_UNPACKED)
             except TooLarge:
-                pass  # it is small only as long as it is packed
+                pass  # small only while compressed
         if gates.bytes_held + size > gates.bytes_max:
             return FULL
         held = _Held(size, then, deadline_ms)
@@ -127,13 +123,13 @@ class Gate:
         return None
 
     def expire(self, now_ms: int) -> None:
-        """Batches whose time is up are answered, and not appended."""
+        """Fail the batches whose timeout has passed; they are not appended."""
         for held in self._queue:
             if held.deadline_ms <= now_ms:
                 self._answer(held, Refusal(ErrorCode.REQUEST_TIMED_OUT))
 
     def close(self, code: ErrorCode) -> None:
-        """The partition goes away."""
+        """Fail all queued batches with `code`."""
         while self._queue:
             held = self._queue.popleft()
             self._gates.bytes_held -= held.size
@@ -154,11 +150,11 @@ class Gate:
     def _answer(self, held: _Held, outcome: Outcome) -> None:
         then, held.then = held.then, None
         if then is None:
-            return  # it was answered before
+            return  # it has timed out already
         try:
             then(outcome)
         except Exception:
-            log.exception("a batch for %s that was held back failed", self._place)
+            log.exception("appending a queued batch to %s failed", self._place)
 
 
 def _is_small(rules: Rules, batch: Buffer, size: int) -> bool:

@@ -2,7 +2,7 @@
 
 A start cannot see that records above the last checkpoint are missing, and the controller still counts the replica as
 eligible. The first sign is a follower that has more. That follower may only have uncommitted records, so the leader
-does not count as damaged. It adds the follower to the ISR and steps down (`repairs.py`), which is safe in both cases.
+does not count as damaged. It adds the follower to the ISR and steps down, which is safe in both cases.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What leader and follower of a partition have in common: the log, how far it is committed, and who reads it."""
+"""The base of leader and follower replicas: the log, the high watermark and delayed fetches."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from moldau.core.replication.waiters import FetchWaiter
 
 log = logging.getLogger("moldau.replication")
 
-FAILED = "somebody who waited for %s-%d failed"
+FAILED = "a delayed operation on %s-%d failed"
 
 
 class Replica:
-    """One partition's replica on this broker. `Partition` leads it, `Follower` copies it from the leader."""
+    """A replica on this broker: `Partition` if it leads, `Follower` otherwise."""
 
     __slots__ = (
         "closed",
@@ -40,12 +40,12 @@ class Replica:
         self.synced_only = partition_log.durable
         self.high_watermark = partition_log.start_offset
         self.fetch_waiters: dict[FetchWaiter, None] = {}
-        self.in_sync: InSync | None = None  # where it is led here, and there are other replicas
-        self.closed = False  # it went away, or has another role now
+        self.in_sync: InSync | None = None  # set on a leader that has followers
+        self.closed = False  # removed, or replaced after a role change
 
     @property
     def last_stable_offset(self) -> int:
-        """Below it every transaction has ended, and its end is committed. Never below where the log begins."""
+        """Below it every transaction has a committed end marker. Never below the log start offset."""
         producers = self.log.producers
         if not producers.unstable:
             return self.high_watermark
@@ -53,15 +53,15 @@ class Replica:
 
     @property
     def own_end(self) -> int:
-        """Up to where this replica counts: what is synced, or for page-cache topics what is written."""
+        """The end offset that counts for commits: synced, or for page-cache topics written."""
         return self.log.synced_offset if self.synced_only else self.log.written_offset
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:  # noqa: ARG002 - a `Partition` tells them apart
-        """Who waits for records; `follower` is the id of a broker that copies the partition, or -1 for consumers."""
+        """The delayed fetches of a follower, given by broker id, or of consumers (-1)."""
         return self.fetch_waiters
 
     def notify_fetchers(self) -> None:
-        """More may be readable now, or less; or what readers are told of the partition has changed."""
+        """Wake delayed fetches: the readable range or the partition's state has changed."""
         self._notify(self.fetch_waiters)
 
     def _notify(self, waiters: dict[FetchWaiter, None]) -> None:

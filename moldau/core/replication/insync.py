@@ -1,10 +1,7 @@
-"""Which replicas of a partition are in sync, as its leader sees them, and what that means for the high watermark.
+"""A leader's view of its ISR: follower offsets, the high watermark and the pending ISR change. Pure.
 
-Lives here: followers' positions, the in-sync rule, and the one change of the in-sync replicas that may be on its way to
-the controller. Pure: times and offsets are arguments. What never lives here: requests, logs.
-
-A change counts as made where that is the safer reading: who is about to be added holds the high watermark back at once,
-who is about to be removed does so until the controller has agreed (KIP-497).
+While a change is pending, the high watermark uses the maximal ISR (KIP-497): a replica that is being added counts at
+once, and one that is being removed counts until the controller confirms.
 """
 
 from __future__ import annotations
@@ -18,29 +15,29 @@ from moldau.core.metadata.image import PartitionImage
 
 UNKNOWN = -1
 
-# Kafka's DirectoryId.LOST. A replica is assigned to it while it is being repaired: see `repairs.py`.
+# Kafka's DirectoryId.LOST. A replica is assigned to it while it is being repaired.
 LOST_DIRECTORY = bytes(15) + b"\x02"
 
-# Whether a broker may join the in-sync replicas: (its id, the epoch that its fetches name).
+# Whether a broker may join the ISR, given its id and the broker epoch of its fetches.
 Eligible = Callable[[int, int], bool]
 
 
 class Progress:
-    """How far one follower is."""
+    """The leader's state for one follower."""
 
     __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "repeats", "seen_end", "start_offset")
 
     def __init__(self, caught_up_ms: int) -> None:
-        self.end_offset = UNKNOWN  # it has everything below; unknown until it fetches in this leader's time
+        self.end_offset = UNKNOWN  # unknown until its first fetch in this leader epoch
         self.start_offset = UNKNOWN
-        self.caught_up_ms = caught_up_ms  # when it last had everything that the leader had
+        self.caught_up_ms = caught_up_ms  # when it last had the leader's whole log
         self.fetched_ms = 0
         self.repeats = 0  # fetches in a row at the same offset although there were records
-        self.seen_end = UNKNOWN  # where the leader's log ended at that fetch
+        self.seen_end = UNKNOWN  # the leader's log end offset at that fetch
         self.broker_epoch = UNKNOWN
 
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
-        """It asks for what begins at `offset`."""
+        """Record a fetch from `offset`."""
         if offset >= leader_end:
             self.caught_up_ms = max(self.caught_up_ms, now_ms)
         elif self.seen_end != UNKNOWN and offset >= self.seen_end:
@@ -51,23 +48,23 @@ class Progress:
         self.fetched_ms = now_ms
 
     def silent(self, now_ms: int, silence_max_ms: int) -> bool:
-        """Whether it has not asked for what it lacks for that time."""
+        """Whether it has neither fetched nor been caught up for `silence_max_ms`."""
         return now_ms - max(self.fetched_ms, self.caught_up_ms) > silence_max_ms
 
     def caught_up(self, leader_end: int, now_ms: int, lag_max_ms: int) -> bool:
-        """Whether it has everything, or had so not long ago."""
+        """Whether it is at the leader's log end, or was within `lag_max_ms`."""
         return self.end_offset == leader_end or now_ms - self.caught_up_ms <= lag_max_ms
 
 
 class Patience(NamedTuple):
-    """How long followers are waited for, in milliseconds."""
+    """When a follower is removed from the ISR."""
 
-    lag_max_ms: int  # who is slow
-    silence_max_ms: int  # who does not fetch, while somebody waits
+    lag_max_ms: int  # if it lags
+    silence_max_ms: int  # if it does not fetch while acknowledgements wait
 
 
 class Change(NamedTuple):
-    """In-sync replicas that the controller is asked for."""
+    """A proposed ISR."""
 
     isr: tuple[int, ...]
     leader_epoch: int
@@ -75,13 +72,13 @@ class Change(NamedTuple):
 
 
 class Verdict(Enum):
-    """What follows from the controller's answer to a `Change`."""
+    """What to do after a failed AlterPartition."""
 
     DONE = "nothing more is to be done"
     AGAIN = "ask again"
 
 
-# The controller knows newer metadata than we do, which will reach us and settle the matter.
+# The controller has newer metadata, which resolves the pending change when it arrives.
 _AWAIT_METADATA = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -92,12 +89,12 @@ _AWAIT_METADATA = frozenset(
         ErrorCode.NEW_LEADER_ELECTED,
     }
 )
-# The controller says that the change was not made, and that we know the newest state.
+# The change was definitely not made, and our state is current.
 _REJECTED = frozenset({ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA})
 
 
 class InSync:
-    """See the module. One leader epoch of one partition with more than one replica."""
+    """The ISR state for one leader epoch of a partition with several replicas."""
 
     __slots__ = (
         "_eligible",
@@ -123,7 +120,7 @@ class InSync:
         self.leader_epoch = state.leader_epoch
         self.followers: dict[int, Progress] = {}
         self.pending: Change | None = None
-        self.successor = UNKNOWN  # the follower that is to lead instead: see `handover.py`
+        self.successor = UNKNOWN  # the follower that leadership is being handed over to
         self._take(state, now_ms)
 
     def _take(self, state: PartitionImage, now_ms: int) -> None:
@@ -141,27 +138,26 @@ class InSync:
         }
 
     def update(self, state: PartitionImage, now_ms: int) -> None:
-        """The metadata says something newer of the same leader epoch, or what is known already."""
+        """Adopt the metadata of the same leader epoch, if its partition epoch is newer."""
         if state.partition_epoch > self.partition_epoch:
             self._take(state, now_ms)
 
     @property
     def complete(self) -> bool:
-        """All replicas are in sync: each of them counts, whatever the time."""
+        """Whether all replicas are in the ISR."""
         return len(self.isr) > len(self.followers)
 
     def least_end(self, own_end: int) -> int:
-        """The smallest end of all replicas."""
+        """The lowest end offset of all replicas."""
         for progress in self.followers.values():
             if progress.end_offset < own_end:
                 own_end = progress.end_offset
         return own_end
 
     def committed(self, own_end: int, now_ms: int, patience: Patience) -> int:
-        """The smallest end of those that count.
+        """The high watermark: the lowest end offset in the maximal ISR.
 
-        Who is not in sync but nearly there counts too: otherwise it might never reach a high watermark that follows
-        the leader alone.
+        A follower outside it that is nearly caught up counts too. Otherwise it might never reach the high watermark.
         """
         committed = own_end
         for id, progress in self.followers.items():
@@ -181,7 +177,7 @@ class InSync:
         return id not in self.lost and self._eligible(id, progress.broker_epoch)
 
     def wrote(self, end_offset: int, now_ms: int) -> None:
-        """The leader's log ends at `end_offset` now. Who had everything until then had so until now."""
+        """The leader's log grew to `end_offset`. Followers at the old end were caught up until now."""
         for progress in self.followers.values():
             if progress.end_offset == self._end_offset:
                 progress.caught_up_ms = now_ms
@@ -215,7 +211,7 @@ class InSync:
         return self._propose((*self.isr, id))
 
     def without(self, id: int) -> Change | None:
-        """The change that removes a follower which has lost what it had."""
+        """The change that removes a follower which has lost records."""
         if self.pending is not None or id not in self.isr:
             return None
         return self._propose(tuple(each for each in self.isr if each != id))
@@ -233,7 +229,7 @@ class InSync:
         return self._propose(left) if len(left) < len(self.isr) else None
 
     def without_silent(self, leader_end: int, now_ms: int, silence_max_ms: int, least: int) -> Change | None:
-        """The change that removes followers which others wait for, and which do not fetch; at `least` so many stay."""
+        """The change that removes lagging followers which have stopped fetching, if `least` replicas remain."""
         if self.pending is not None or len(self.isr) <= least:
             return None
         followers = self.followers
@@ -251,14 +247,14 @@ class InSync:
         return self.pending
 
     def agreed(self, change: Change, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int) -> None:
-        """The controller made a change; these are the in-sync replicas now."""
+        """The controller accepted a change, and returned this ISR."""
         if self.pending is change and leader_epoch == self.leader_epoch and partition_epoch >= self.partition_epoch:
             self.isr, self.maximal = isr, frozenset(isr)
             self.partition_epoch = partition_epoch
             self.pending = None
 
     def refused(self, change: Change, code: int) -> Verdict:
-        """The controller did not make a change, or it is not known whether it did."""
+        """The controller rejected a change, or its outcome is unknown."""
         if self.pending is not change or code in _AWAIT_METADATA:
             return Verdict.DONE
         if code in _REJECTED:
@@ -268,11 +264,11 @@ class InSync:
         return Verdict.AGAIN
 
     def low_watermark(self, own_start: int) -> int:
-        """Where the log of every live replica begins, or behind that."""
+        """The lowest log start offset of all live replicas."""
         starts = [each.start_offset for id, each in self.followers.items() if self._eligible(id, UNKNOWN)]
         return min([own_start, *starts])
 
     def broker_epoch(self, id: int) -> int:
-        """The epoch that a follower's fetches named, or -1."""
+        """The broker epoch of a follower's fetches, or -1."""
         progress = self.followers.get(id)
         return UNKNOWN if progress is None else progress.broker_epoch

@@ -1,7 +1,4 @@
-"""Leaders' wishes for other in-sync replicas, on their way to the controller: one AlterPartition at a time for all.
-
-What a wish is, and what follows from an answer, is `insync.py`'s.
-"""
+"""Sends leaders' ISR changes to the controller, batched into one AlterPartition request at a time."""
 
 from __future__ import annotations
 
@@ -31,23 +28,21 @@ Key = tuple[bytes, int]  # topic id, partition
 
 
 class IsrChanges:
-    """See the module."""
-
     def __init__(self, node_id: int, controller: ControllerChannel, broker_epoch: Callable[[], int]) -> None:
         self._node_id = node_id
         self._controller = controller
         self._broker_epoch = broker_epoch
         self._wanted: dict[Key, tuple[Partition, Change]] = {}
         self._waiting = False
-        self.shrinks = self.expansions = 0  # partitions that lost, or got back, a replica in sync
+        self.shrinks = self.expansions = 0  # counters for metrics
 
     def propose(self, partition: Partition, change: Change) -> None:
-        """Ask for a change; a newer one of the same partition replaces it."""
+        """Queue a change; it replaces an unsent one of the same partition."""
         self._wanted[partition.topic_id, partition.index] = (partition, change)
         self.send()
 
     def send(self) -> None:
-        """Send what is wanted, unless a request is out. To be called now and then, for what failed before."""
+        """Send the queued changes unless a request is in flight. Call it periodically, for retries."""
         if self._waiting or not self._wanted:
             return
         wanted, self._wanted = self._wanted, {}

@@ -1,8 +1,8 @@
-"""One partition this broker leads: its high watermark, and who waits for it.
+"""A partition that this broker leads: its high watermark, and the requests that wait for it.
 
-The high watermark is the offset below which records are acknowledged and may be read: what all in-sync replicas have.
-Our own counts with its synced offset in `synced` durability, with the written one in `page-cache`. It never moves back
-while the leader epoch stands, and stands still while fewer than `min.insync.replicas` are in sync.
+The high watermark is the offset that all in-sync replicas have; records below it are acknowledged and readable. The
+leader counts with its synced offset in `synced` durability, and its written offset in `page-cache`. Within a leader
+epoch it never moves back, and it does not advance while the ISR is below `min.insync.replicas`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from moldau.core.replication.waiters import Callback, FetchWaiter, ProducePendin
 
 log = logging.getLogger("moldau.replication")
 
-# (offset below which all must be acknowledged, who waits, what it gave along)
+# (end offset to wait for, waiter, the waiter's own data)
 Wait = tuple[int, Settled, Any]
 
 # What idle partitions share: an empty deque takes 600 bytes. Never changed.
@@ -38,14 +38,14 @@ _NO_WAITS: deque[Wait] = deque()
 
 NEVER_MS = 1 << 62
 SUSPICIOUS_REPEATS = 2
-HIGH_WATERMARK = -1  # what DeleteRecords calls it
+HIGH_WATERMARK = -1  # its value in DeleteRecords
 NO_FAILURES: dict[int, int] = {}  # shared, never written to: most partitions never have any
-_NOT_ENOUGH = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS, "Fewer replicas are in sync than min.insync.replicas asks for")
+_NOT_ENOUGH = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS, "Fewer replicas are in sync than min.insync.replicas requires")
 _LOST_TAIL = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This replica lost records and is giving up leadership")
 
 
 class Overseer(Protocol):
-    """What a leader needs of its broker to take care of followers."""
+    """What a leader needs from its broker to maintain the ISR."""
 
     patience: Patience
 
@@ -54,7 +54,7 @@ class Overseer(Protocol):
         """Monotonic."""
 
     def propose(self, partition: Partition, change: Change) -> None:
-        """Ask the controller for other in-sync replicas."""
+        """Ask the controller for an ISR change."""
 
 
 class Partition(Replica):
@@ -84,26 +84,26 @@ class Partition(Replica):
         refused: RefusedBatches | None = None,
     ) -> None:
         super().__init__(partition_log, leader_epoch, internal=internal)
-        # Where batches are appended: the log, or what stands before it and asks more of them.
+        # The log itself, or the wrapper that checks conditional appends.
         self.appends: PartitionLog | ConditionalLog = partition_log
         self.high_watermark = self.own_end
         self._overseer: Overseer | None = None
-        self.guarded = internal  # what clients write is refused, or may be
+        self.guarded = internal  # whether clients' writes may have to be rejected
         self._written_waits: list[Wait] = []
         self._committed_waits = _NO_WAITS
         self._deleted_waits: list[Wait] = []
         self.follower_waiters: dict[FetchWaiter, None] = {}
-        self.failures = NO_FAILURES  # batches refused or lost, by error code
-        self.refused = refused  # what this broker refused for now, whatever it was to the partition then
+        self.failures = NO_FAILURES  # rejected or lost batches, by error code
+        self.refused = refused  # the broker's recently rejected batches, kept across role changes
         self._gates = gates
-        self.gate: Gate | None = None  # where the topic's records are looked at before they are stored
+        self.gate: Gate | None = None  # set if the topic validates records before storing them
         if gates is not None:
             self._set_gate(gates)
         partition_log.listener = self
         partition_log.replicated_offset = LONG_MAX  # until `replicate`: a follower may have limited it
 
     def reconfigure(self, config: LogConfig) -> None:
-        """Go by other settings from the next append on. For none of them the high watermark moves back."""
+        """Use this config from the next append on. The high watermark never moves back."""
         self.log.reconfigure(config)
         self.synced_only = self.log.durable
         self.advance()
@@ -122,7 +122,7 @@ class Partition(Replica):
     # -- other replicas
 
     def replicate(self, in_sync: InSync, overseer: Overseer, committed: int) -> None:
-        """There are other replicas. `committed`: up to where they are known to have everything."""
+        """Start tracking followers. `committed` is the last known high watermark."""
         self.in_sync = in_sync
         self._overseer = overseer
         if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
@@ -131,7 +131,7 @@ class Partition(Replica):
         self.advance()
 
     def replicate_no_more(self) -> None:
-        """This is the only replica left."""
+        """Stop tracking followers: this is the only replica left."""
         self.in_sync = self._overseer = None
         if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
             self.log.clear_damage()
@@ -140,7 +140,6 @@ class Partition(Replica):
         self.advance()
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:
-        """See `Replica`."""
         return self.fetch_waiters if follower < 0 else self.follower_waiters
 
     @property
@@ -153,7 +152,7 @@ class Partition(Replica):
         return min(self.log.config.min_insync_replicas, len(in_sync.replicas))
 
     def advance(self) -> None:
-        """Move the high watermark as far as it may go: replicas, their number or their positions have changed."""
+        """Advance the high watermark after a change of the ISR or of a replica's offset."""
         in_sync, overseer = self.in_sync, self._overseer
         if in_sync is None or overseer is None:
             self.guarded = self.internal
@@ -172,13 +171,13 @@ class Partition(Replica):
             self.log.replicated_offset = self.high_watermark
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start_offset: int) -> None:
-        """A follower asks for what begins at `offset`, and has everything below."""
+        """Record a follower's fetch from `offset`."""
         in_sync, overseer = self.in_sync, self._overseer
         if in_sync is None or overseer is None or follower not in in_sync.followers:
             return
         progress = in_sync.followers[follower]
         if broker_epoch != UNKNOWN and broker_epoch < progress.broker_epoch:
-            return  # it came late: that process of the follower has ended
+            return  # a late request from an earlier process of the follower
         before = progress.end_offset
         progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
@@ -197,7 +196,7 @@ class Partition(Replica):
             self._settle_deletions()
 
     def look_for_arrivals(self) -> None:
-        """Ask for a follower that has caught up to be taken into the in-sync replicas."""
+        """Propose adding a caught-up follower to the ISR."""
         in_sync, overseer = self.in_sync, self._overseer
         if in_sync is not None and overseer is not None and len(in_sync.isr) < len(in_sync.replicas):
             change = in_sync.expansion(self.high_watermark)
@@ -215,7 +214,7 @@ class Partition(Replica):
         return change is not None
 
     def look_for_laggards(self) -> None:
-        """Ask for followers that are behind for too long to be taken out of the in-sync replicas."""
+        """Propose removing followers from the ISR that have lagged for too long."""
         in_sync, overseer = self.in_sync, self._overseer
         if in_sync is not None and overseer is not None:
             change = in_sync.shrinkage(self.log.written_offset, overseer.now_ms, overseer.patience.lag_max_ms)
@@ -223,7 +222,7 @@ class Partition(Replica):
                 overseer.propose(self, change)
 
     def look_for_silent(self) -> None:
-        """Ask for followers to be taken out that keep acknowledgements waiting and do not even fetch."""
+        """Propose removing followers from the ISR that have stopped fetching while acknowledgements wait."""
         in_sync, overseer = self.in_sync, self._overseer
         if in_sync is None or overseer is None or not self._committed_waits:
             return
@@ -237,12 +236,12 @@ class Partition(Replica):
 
     @property
     def low_watermark(self) -> int:
-        """Below it records are gone on every live replica."""
+        """The lowest log start offset of all live replicas."""
         start_offset = self.log.start_offset
         return start_offset if self.in_sync is None else self.in_sync.low_watermark(start_offset)
 
     def wait_deleted(self, offset: int, who: Settled) -> None:
-        """Settle `who` once no live replica has records below `offset`."""
+        """Notify `who` once no live replica has records below `offset`."""
         self._deleted_waits.append((offset, who, None))
         self._settle_deletions()
 
@@ -255,11 +254,11 @@ class Partition(Replica):
     # -- appending
 
     def wait_written(self, end_offset: int, who: Settled, part: Any) -> None:
-        """Settle `who` once everything below `end_offset` is in the file."""
+        """Notify `who` once everything below `end_offset` is written."""
         self._written_waits.append((end_offset, who, part))
 
     def wait_committed(self, end_offset: int, who: Settled, part: Any) -> None:
-        """Settle `who` once the high watermark has reached `end_offset`."""
+        """Notify `who` once the high watermark has reached `end_offset`."""
         waits = self._committed_waits
         if end_offset <= self.high_watermark:
             who.settled(part, ErrorCode.NONE)
@@ -268,30 +267,28 @@ class Partition(Replica):
             waits = self._committed_waits = deque()
         if not waits or waits[-1][0] <= end_offset:
             waits.append((end_offset, who, part))
-        else:  # a duplicate of an earlier batch: they stand in the order of their offsets
+        else:  # a retry of an earlier batch: keep the waits sorted by offset
             waits.insert(bisect_right(waits, end_offset, key=_end_offset), (end_offset, who, part))
 
     def count_failure(self, code: int) -> None:
-        """A batch was refused or lost."""
+        """Count a rejected or lost batch."""
         if self.failures is NO_FAILURES:
             self.failures = {}
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def delete_records(self, offset: int) -> int | ErrorCode:
-        """Records below `offset`, or below the high watermark for -1, are gone; returns where the log begins now.
+        """Delete the records below `offset` (-1: the high watermark), and return the new log start offset.
 
-        The disk does not know yet: `LogDirectory.when_starts_saved`.
+        The new offset is not durable yet; the caller waits for the directory's checkpoint.
         """
         log = self.log
         if log.offline:
             return ErrorCode.KAFKA_STORAGE_ERROR
         if isinstance(log.in_flight, Hold):
-            return (
-                ErrorCode.REQUEST_TIMED_OUT
-            )  # it changes its place: for some milliseconds nobody could keep the promise
+            return ErrorCode.REQUEST_TIMED_OUT  # the log is being moved, which takes milliseconds
         if self.internal:
             return ErrorCode.INVALID_TOPIC_EXCEPTION
-        if log.config.cleanup_policy == ("compact",):  # an empty policy keeps everything but what is deleted this way
+        if log.config.cleanup_policy == ("compact",):  # an empty policy does allow DeleteRecords
             return ErrorCode.POLICY_VIOLATION
         if offset == HIGH_WATERMARK:
             offset = self.high_watermark
@@ -300,7 +297,7 @@ class Partition(Replica):
         log.advance_start_offset(offset)
         return log.start_offset
 
-    # -- what a coordinator's shard needs of its partition (`core.coordinators.shard.ShardLog`)
+    # -- ShardLog, for coordinators
 
     @property
     def end_offset(self) -> int:
@@ -312,11 +309,11 @@ class Partition(Replica):
 
     @property
     def stalled(self) -> bool:
-        """Nothing is committed for now."""
+        """Whether commits are blocked because the ISR is too small."""
         return self.guarded and self.under_min_isr
 
     def append(self, batch: bytes) -> int:
-        """Append a batch of our own; returns its base offset. Raises KafkaError when the log refuses it."""
+        """Append an internal batch and return its base offset. Raises KafkaError if the log rejects it."""
         if self.guarded and self.under_min_isr:
             raise KafkaError(_NOT_ENOUGH.code, _NOT_ENOUGH.message)
         result = self.appends.append(batch, self.leader_epoch, internal=True)
@@ -325,18 +322,18 @@ class Partition(Replica):
         return result.base_offset if isinstance(result, Duplicate) else result
 
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
-        """Call `then` with NONE once all below `end_offset` is committed, or with why it never will be."""
+        """Call `then` with NONE once everything below `end_offset` is committed, or with an error."""
         self.wait_committed(end_offset, Callback(then, NEVER_MS), None)
 
     def batches(self) -> Iterator[bytes]:
         """Every committed batch, oldest first.
 
-        A new leader does not know yet which of its last ones the leader before it had acknowledged: they count, too.
+        A new leader includes all batches of earlier epochs: the previous leader may have acknowledged them.
         """
         begun = 0 if self.in_sync is None else min(self.in_sync.epoch_start, self.log.written_offset)
         return self.log.batches(self.log.start_offset, max(self.high_watermark, begun))
 
-    # -- the log's calls (`core.log.writer`)
+    # -- LogListener
 
     def on_written(self) -> None:
         written, in_sync = self.log.written_offset, self.in_sync
@@ -346,8 +343,8 @@ class Partition(Replica):
             self._settle([wait for wait in waits if wait[0] <= written], ErrorCode.NONE)
         if in_sync is not None and self._overseer is not None:
             in_sync.wrote(written, self._overseer.now_ms)
-            self._notify(self.follower_waiters)  # they copy what is not committed yet
-            if not in_sync.complete:  # else some follower lacks what was written just now
+            self._notify(self.follower_waiters)  # followers fetch uncommitted records too
+            if not in_sync.complete:  # with a full ISR, it cannot advance before the followers fetch
                 self.advance()
         elif not self.synced_only:
             self._advance(written)
@@ -362,7 +359,7 @@ class Partition(Replica):
         self.notify_fetchers()
 
     def on_failed(self, error: ErrorCode) -> None:
-        """What was cut off or can no longer be promised fails; what was answered or still stands is kept."""
+        """Fail the waits for records that were rolled back, or all if the log is offline."""
         if self.refused is not None and not self.log.offline:
             self.refused.note_taken_back((self.topic, self.topic_id), self.index, error, self.log.producers)
         stands = -1 if self.log.offline else self.log.end_offset
@@ -374,18 +371,18 @@ class Partition(Replica):
 
     @property
     def waiting(self) -> bool:
-        """Somebody waits for records of this partition to be written or committed."""
+        """Whether any request is waiting on this partition."""
         waits = self._written_waits or self._committed_waits or self._deleted_waits
         return bool(waits) or (self.gate is not None and self.gate.waiting)
 
     def expire(self, now_ms: int) -> None:
-        """Answers whose time is up leave with REQUEST_TIMED_OUT: their batches stay appended."""
+        """Fail overdue requests with REQUEST_TIMED_OUT. Their batches stay in the log."""
         if not self.waiting:
             return
         if self.gate is not None:
             self.gate.expire(now_ms)
         if self._deleted_waits:
-            self._settle_deletions()  # a replica that is gone is not waited for
+            self._settle_deletions()  # stop waiting for replicas that are down
         waits = [*self._written_waits, *self._committed_waits, *self._deleted_waits]
         late = [wait for wait in waits if wait[1].deadline_ms <= now_ms]
         if late:
@@ -395,7 +392,7 @@ class Partition(Replica):
             self._settle(late, ErrorCode.REQUEST_TIMED_OUT)
 
     def close(self, code: ErrorCode) -> None:
-        """The partition goes away: everyone who waits is told `code`."""
+        """Stop leading, and fail every waiting request with `code`."""
         self.closed = True
         self.log.last_watermark = self.high_watermark
         if self.gate is not None:
@@ -410,7 +407,7 @@ class Partition(Replica):
         if offset <= self.high_watermark:
             return
         self.high_watermark = offset
-        if self.fetch_waiters:  # first: records are on their way to readers while their producers are answered
+        if self.fetch_waiters:  # first, so that consumers get the records while producers get their responses
             self._notify(self.fetch_waiters)
         for waiter in self.follower_waiters:
             waiter.committed()
@@ -423,7 +420,7 @@ class Partition(Replica):
                 log.exception(FAILED, self.topic, self.index)
 
     def _settle(self, waits: list[Wait], code: ErrorCode) -> None:
-        """Tell each; what one of them makes of it must stop neither the others nor the log's writer, who calls."""
+        """Notify each waiter. An exception in one must not reach the others, or the log's writer that calls this."""
         for _, who, part in waits:
             if code and isinstance(who, ProducePending):
                 self.count_failure(code)
@@ -433,7 +430,6 @@ class Partition(Replica):
                 log.exception(FAILED, self.topic, self.index)
 
     def notify_fetchers(self) -> None:
-        """See `Replica`."""
         super().notify_fetchers()
         self._notify(self.follower_waiters)
 

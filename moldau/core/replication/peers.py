@@ -1,6 +1,6 @@
-"""The other brokers, as far as replication goes: who is there, the streams from leaders, in-sync replicas.
+"""Replication's link to other brokers: replica fetchers, ISR changes, throttles and rack-aware reads.
 
-`Replicas` says which partitions are led and followed here. A broker that is alone has none of this.
+A single broker has none of this.
 """
 
 from __future__ import annotations
@@ -27,8 +27,6 @@ SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # purposes 
 
 
 class Peers:
-    """See the module."""
-
     def __init__(
         self,
         node_id: int,
@@ -59,7 +57,7 @@ class Peers:
         return self._clock.monotonic_ms()
 
     def see(self, image: ClusterImage) -> None:
-        """Brokers and rates of a newly committed image."""
+        """Take the brokers and throttle rates from a newly committed image."""
         self._brokers = image.brokers
         own = image.config(ResourceType.BROKER, str(self._reader.node_id))
         common = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
@@ -67,7 +65,7 @@ class Peers:
         self._follower_throttle.rate = parse_rate(own.get(FOLLOWER_RATE, common.get(FOLLOWER_RATE)))
 
     def throttle_of(self, partition: Replica, follower: int) -> Throttle | None:
-        """What limits a follower of a partition that is led here."""
+        """The leader throttle that applies to a follower of this partition, if any."""
         listed = partition.log.config.leader_replication_throttled_replicas
         in_sync = partition.in_sync
         if not is_throttled(listed, partition.index, self._reader.node_id):
@@ -81,12 +79,12 @@ class Peers:
         return self._follower_throttle
 
     def eligible(self, id: int, epoch: int) -> bool:
-        """Whether a follower may join the in-sync replicas, whose fetches name this epoch of its broker."""
+        """Whether a follower that fetches with this broker epoch may join the ISR."""
         broker = self._brokers.get(id)
         return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
 
     def closest(self, partition: Replica, rack: str, offset: int) -> int:
-        """The replica that a consumer in `rack` is to read from `offset` on; -1: here."""
+        """The preferred read replica (KIP-392) for a consumer in `rack` at `offset`; -1 for this broker."""
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
         if not self._config.replica_selector or in_sync is None or here is None or here.rack == rack:
@@ -103,7 +101,7 @@ class Peers:
         return max(near)[1] if near else UNKNOWN
 
     def propose(self, partition: Partition, change: Change) -> None:
-        """See `partition.Overseer`."""
+        """Ask the controller for an ISR change."""
         self.changes.propose(partition, change)
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> None:
@@ -114,7 +112,7 @@ class Peers:
     # -- followers
 
     def follow(self, follower: Follower) -> None:
-        """Copy a partition from its leader, from the next `flush` on."""
+        """Add a partition to its leader's fetcher; fetching starts with the next `flush`."""
         place = (follower.leader, follower.synced_only)
         stream = self._streams.get(place)
         if stream is None:
@@ -125,22 +123,22 @@ class Peers:
         stream.add(follower)
 
     def repeat(self, follower: Follower) -> None:
-        """Tell a leader once more how far this broker is: it is not among the in-sync replicas."""
+        """Resend the fetch offset of a follower that is not in the ISR."""
         for stream in self._streams.values():
             stream.repeat(follower)
 
     def flush(self) -> None:
-        """Ask the leaders for everything that is new."""
+        """Send the fetches that are due."""
         for stream in self._streams.values():
             stream.pump()
 
     def unfollow(self, follower: Follower) -> None:
-        """Copy a partition no more."""
+        """Remove a partition from its fetcher."""
         for stream in self._streams.values():
             stream.remove(follower)
 
     def tick(self, now_ms: int) -> None:
-        """What has its time. To be called often."""
+        """Retry what is due, and drop idle fetchers. Call it often."""
         self.changes.send()
         for place, stream in list(self._streams.items()):
             if len(stream):
@@ -149,7 +147,7 @@ class Peers:
                 del self._streams[place]
 
     def send(self, broker_id: int, purpose: str, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
-        """Send a request to another broker; see `Links.send`. `then` may be called at once where there is none."""
+        """Send a request to another broker. `then` is called at once if that broker has no known endpoint."""
         broker = self._brokers.get(broker_id)
         endpoint = None if broker is None else broker.endpoints.get(self._listener)
         if endpoint is None:

@@ -1,18 +1,13 @@
-"""Batches that were refused for a passing reason, ahead of others that their producer has sent already.
+"""Keeps a producer's pipelined batches in order after one was rejected with a retriable error. Pure.
 
-Client libraries send several batches without waiting. Where the first is refused (too few replicas in sync, no leader
-yet), the next ones are refused with the same error until the first is here; clients send all of them again.
+Clients send several batches without waiting. If the first is rejected (too few in-sync replicas, no leader yet), the
+following ones get the same error until the first arrives again, so the client retries them all. Otherwise:
 
-Two things would go wrong otherwise:
+* A log accepts any first sequence from an unknown producer. It would accept the second batch, and then never the first.
+* A log that knows the producer would return OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then bumps its epoch for all
+  partitions and resends everything unacknowledged, which duplicates a stored batch whose response was lost.
 
-* A log takes any first sequence from a producer that it does not know: it may have forgotten that producer. The first
-  batch could never follow the next one.
-* A log that knows the producer finds the next one out of order. On OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka begins a new
-  epoch for all partitions, and sends what is not acknowledged again in that epoch. A batch that was stored, and whose
-  answer was lost, is then stored twice.
-
-Apache Kafka answers OUT_OF_ORDER_SEQUENCE_NUMBER, and takes the next batch of an unknown producer outside of
-transactions. Pure: the time is given.
+Apache Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER, and outside transactions accepts an unknown producer's second batch.
 """
 
 from __future__ import annotations
@@ -24,7 +19,7 @@ from moldau.core.log.headers import BASE_SEQUENCE, LAST_OFFSET_DELTA, PRODUCER_E
 from moldau.core.log.producers import SEQUENCE_MASK, ProducerStates
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE
 
-# What was sent ahead of the refusal has come by then: clients give a request up after 30 s (request.timeout.ms).
+# Pipelined batches arrive within this time: clients give up a request after 30 s (request.timeout.ms).
 KEPT_MS = 30_000
 KEPT_MAX = 10_000
 
@@ -41,14 +36,11 @@ PASSING = frozenset(
     }
 )
 
-_WHY = "An earlier batch of this producer was refused, and has to come first"
+_WHY = "An earlier batch of this producer was rejected, and must be retried first"
 
 
 class Refused(NamedTuple):
-    """Batches of a producer that were refused, from `sequence` to the one ahead of `following`.
-
-    `answer` is what those behind them get.
-    """
+    """A producer's rejected sequences, from `sequence` up to but excluding `following`. Later ones get `answer`."""
 
     epoch: int
     sequence: int
@@ -61,10 +53,10 @@ Key = tuple[str | bytes, int, int]  # topic as the request names it, partition, 
 
 
 class RefusedBatches(dict[Key, Refused]):
-    """The first refused batch of each producer that the log does not know.
+    """The first rejected batch of each producer that the log does not know.
 
-    Empty nearly always: that is all a request looks at. `of_known` has those of producers that the log knows, by its
-    producers and the id. Nobody looks there but for a batch that the log found out of order.
+    Nearly always empty, which is all that a request checks. `of_known` has the rejected batches of known producers, and
+    is read only for a batch that the log found out of order.
     """
 
     __slots__ = ("_now_ms", "of_known")
@@ -75,7 +67,7 @@ class RefusedBatches(dict[Key, Refused]):
         self.of_known: dict[tuple[ProducerStates, int], Refused] = {}
 
     def note(self, topic: str | bytes, index: int, records: Any, code: int, producers: ProducerStates | None) -> None:
-        """A batch was refused. `producers`: whom the partition's log knows, where there is one."""
+        """Record a rejected batch. `producers` is the log's producer state, if there is a log."""
         if code not in PASSING or records is None or len(records) < HEADER_SIZE:
             return
         header = HEADER.unpack_from(records)
@@ -92,7 +84,7 @@ class RefusedBatches(dict[Key, Refused]):
     def note_taken_back(
         self, topics: tuple[str | bytes, ...], index: int, code: ErrorCode, producers: ProducerStates
     ) -> None:
-        """Batches were appended, and could not be written. `topics`: all that requests may call the topic."""
+        """Record batches that were rolled back after a failed write. `topics` has the topic's name and id."""
         if producers.gaps:
             return
         for producer_id, (epoch, sequence, following) in producers.taken_back.items():
@@ -115,7 +107,7 @@ class RefusedBatches(dict[Key, Refused]):
         _keep(self.of_known, key, refused)
 
     def problem(self, topic: str | bytes, index: int, records: Any, producers: ProducerStates) -> Refusal | None:
-        """Why a batch has to wait for an earlier one, which the log would not know of."""
+        """The error for an unknown producer's batch that must wait for an earlier, rejected one."""
         if records is None or len(records) < HEADER_SIZE:
             return None
         header = HEADER.unpack_from(records)
@@ -131,7 +123,7 @@ class RefusedBatches(dict[Key, Refused]):
         return None
 
     def cause(self, records: Any, producers: ProducerStates) -> Refusal | None:
-        """What to answer a batch that the log found out of order, if the one that is missing was refused here."""
+        """The error for an out-of-order batch, if the missing batch was rejected here."""
         header = HEADER.unpack_from(records)
         producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
         refused, state = self.of_known.get((producers, producer_id)), producers.state(producer_id)
@@ -143,7 +135,7 @@ class RefusedBatches(dict[Key, Refused]):
         return refused.answer if was_refused and _precedes(missing, header[BASE_SEQUENCE]) else None
 
     def forget(self, now_ms: int) -> None:
-        """Drop what nobody waits for any more. To be called often: it tells the time."""
+        """Drop expired entries. Call it often: it is also this class's clock."""
         self._now_ms = now_ms
         _forget(self, now_ms)
         _forget(self.of_known, now_ms)
@@ -161,5 +153,5 @@ def _forget(batches: dict[K, Refused], now_ms: int) -> None:
 
 
 def _precedes(one: int, other: int) -> bool:
-    """Whether a sequence comes before another; they begin again at 0."""
+    """Whether one sequence number comes before another, allowing for wraparound."""
     return 0 < (other - one) & SEQUENCE_MASK <= SEQUENCE_MASK // 2

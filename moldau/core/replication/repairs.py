@@ -49,7 +49,7 @@ class Repairs:
         self._assigning: dict[Key, bytes] = {}  # requested directories that the metadata does not show yet
         self._logged: dict[Key, Damage] = {}
         self.lost: set[Key] = set()  # replicas that the metadata has in the LOST directory
-        self.handovers: set[Key] = set()  # leaders that step down without a repair: see `handover.py`
+        self.handovers: set[Key] = set()  # leaders that step down without a repair, for a follower's longer log
 
     def problem(self, partition_log: PartitionLog) -> str | None:
         """Why a replica is not healthy, for `cluster health` and `doctor`."""

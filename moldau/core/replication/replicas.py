@@ -1,4 +1,4 @@
-"""The partitions this broker hosts, kept as the committed metadata says."""
+"""Manages this broker's leader and follower replicas according to the committed metadata."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ log = logging.getLogger("moldau.replication")
 
 INTERNAL_TOPICS = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state"})
 
-# A partition that is not to be here any more keeps its log for so long. If it comes back, its leader may still count
-# with what this broker had.
+# The log of a replica that was reassigned away is kept this long. If it is assigned back, its leader may still rely on
+# the old fetch offset.
 DEPARTED_MS = 10_000
 
-# No broker of ours leads the partition: a gap in a topic's list.
+# None: this broker does not lead the partition.
 Hosted = Partition | None
 
 
 class Replicas:
-    """Look-up by name or id costs one dictionary access: a topic's partitions are a list."""
+    """A lookup by topic name or id costs one dictionary access: a topic's partitions are a list."""
 
     __slots__ = (
         "_config_of",
@@ -80,15 +80,15 @@ class Replicas:
         self.directories = directories
         self._config_of = config_of
         self._laggards_due_ms = 0
-        self._departed: dict[tuple[bytes, int], tuple[str, int]] = {}  # the topic's name, and when its log goes
+        self._departed: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
         self._standbys: dict[tuple[bytes, int], Standby] = {}  # of partitions that others lead
-        self._starting = True  # nobody is served yet
+        self._starting = True  # no client is served yet
         self.by_name: dict[str, list[Hosted]] = {}
         self.by_id: dict[bytes, list[Hosted]] = {}
-        self.peers: Peers | None = None  # the other brokers; there before the first image, or never
+        self.peers: Peers | None = None  # set before the first image, or never
         self.followed: dict[tuple[bytes, int], Follower] = {}  # partitions that others lead, by topic id and index
-        self.gates: Gates | None = None  # for topics whose records are looked at; there from the start on, or never
-        self.turns: Turns | None = None  # for reading the versions of keys; the same
+        self.gates: Gates | None = None  # for topics that validate records; set at startup, or never
+        self.turns: Turns | None = None  # for loading key versions; set at startup, or never
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RefusedBatches()
         self.repairs = Repairs(self, self._replace_damaged)
@@ -96,19 +96,19 @@ class Replicas:
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
         self.on_led: Callable[[Partition], None] | None = None
         self.on_lost: Callable[[Partition], None] | None = None
-        # Hears which directories replicas are in, by (topic id, partition), where the metadata does not say so.
+        # Called with the directories of replicas, by (topic id, partition), that the metadata does not have yet.
         self.on_placed: Callable[[dict[tuple[bytes, int], bytes]], None] | None = None
         self._unassigned: dict[tuple[bytes, int], bytes] = {}
 
     def get(self, topic: str, index: int) -> Partition | None:
-        """The partition, if this broker hosts it."""
+        """The partition, if this broker leads it."""
         partitions = self.by_name.get(topic)
         if partitions is None or not 0 <= index < len(partitions):
             return None
         return partitions[index]
 
     def replica(self, topic: str, index: int) -> Replica | None:
-        """The partition as this broker has it, whoever leads it."""
+        """The local replica, leader or follower."""
         partition = self.get(topic, index)
         if partition is not None or not self.followed:
             return partition
@@ -139,15 +139,15 @@ class Replicas:
         return True
 
     def count_failure(self, code: int) -> None:
-        """A batch was refused that has no partition here."""
+        """Count a batch that was rejected because its partition is not led here."""
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def all(self) -> list[Partition]:
-        """Every hosted partition."""
+        """Every partition that this broker leads."""
         return [partition for partitions in self.by_name.values() for partition in partitions if partition is not None]
 
     def apply(self, image: ClusterImage, before: ClusterImage | None) -> None:
-        """Bring what is hosted in line with a newly committed image."""
+        """Update the replicas to match a newly committed image."""
         if self.peers is not None:
             self.peers.see(image)
         self._starting = before is None
@@ -173,11 +173,11 @@ class Replicas:
 
     @property
     def waiting(self) -> bool:
-        """Some answer waits for its records to be written or committed."""
+        """Whether any request is waiting on a partition."""
         return any(partition.waiting for partition in self.all())
 
     def tick(self, now_ms: int) -> None:
-        """Expire waiting answers, and see who is in sync."""
+        """Expire delayed requests, maintain ISRs, and run the periodic work of followers and repairs."""
         self.now_ms = now_ms
         laggards = self.peers is not None and now_ms >= self._laggards_due_ms
         if laggards and self.peers is not None:
@@ -199,12 +199,12 @@ class Replicas:
             self.peers.tick(now_ms)
 
     def _read_versions(self) -> None:
-        """Have followers keep up with the versions of keys."""
+        """Advance the key versions of follower replicas."""
         for key, standby in list(self._standbys.items()):
             follower = self.followed.get(key)
             if follower is None:
                 del self._standbys[key]
-            elif follower.log is not standby.log:  # it began anew
+            elif follower.log is not standby.log:  # the log was replaced
                 self._standbys[key] = standby.over(follower.log)
             else:
                 standby.follow(follower.high_watermark)
@@ -216,14 +216,14 @@ class Replicas:
                 self._delete_log_of(key, name)
 
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
-        """Delete a partition's log, unless the name is another topic's by now."""
+        """Delete a partition's log, unless it belongs to a newer topic of the same name."""
         topic_id, index = key
         partition_log = self.directories.get(name, index)
         if partition_log is not None and partition_log.topic_id == topic_id:
             self.directories.delete_log(name, index)
 
     def close(self, code: ErrorCode) -> None:
-        """Everyone who waits for any partition is told `code`, and nothing more is copied from leaders."""
+        """Fail every waiting request with `code`, and stop fetching from leaders."""
         self._image = None
         followed, self.followed = self.followed, {}
         for follower in followed.values():
@@ -232,7 +232,7 @@ class Replicas:
             partition.close(code)
 
     def _reconfigure(self, image: ClusterImage, before: ClusterImage) -> None:
-        """Settings changed somewhere: give every log that is open what it goes by now."""
+        """Apply changed configs to the open logs."""
         changed = {resource for resource, own in image.configs.items() if before.configs.get(resource) is not own}
         changed |= before.configs.keys() - image.configs.keys()
         everywhere = any(kind == ResourceType.BROKER for kind, _ in changed)
@@ -247,7 +247,7 @@ class Replicas:
                 synced_only = follower.synced_only
                 follower.reconfigure(self._config_of(image, follower.topic))
                 if follower.synced_only != synced_only and follower.leader != NO_LEADER and self.peers is not None:
-                    self.peers.unfollow(follower)  # each durability has a stream of its own
+                    self.peers.unfollow(follower)  # each durability has its own fetcher
                     self.peers.follow(follower)
 
     def _update(self, image: ClusterImage, topic: TopicImage) -> None:
@@ -284,7 +284,7 @@ class Replicas:
             self._stop_following(follower)
         self._departed.pop((topic.id, index), None)
         if partition is not None and partition.closed:
-            # Its directory was lost, and somebody decided that it begins anew in another.
+            # Its directory failed, and an unclean election recreates it in another.
             self.directories.delete_log(topic.name, index)
             partition = None
         if partition is None:
@@ -301,7 +301,7 @@ class Replicas:
         return partition
 
     def _share(self, partition: Partition, state: PartitionImage, committed: int) -> None:
-        """Have a partition that is led here go by its other replicas, if there are any."""
+        """Start or stop tracking a leader's followers, depending on its replica count."""
         peers = self.peers
         if peers is not None and len(state.replicas) > 1:
             end_offset = partition.log.end_offset
@@ -311,22 +311,22 @@ class Replicas:
             partition.replicate_no_more()
 
     def _lead_no_more(self, partition: Hosted) -> Hosted:
-        """Somebody else leads the partition, or nobody."""
+        """Stop leading a partition."""
         if partition is None or partition.closed:
             return partition
         if partition.log.offline:
-            # Who asks for it hears that, until it is made anew elsewhere.
+            # It stays listed, and returns this error until it is recreated in another directory.
             partition.close(ErrorCode.KAFKA_STORAGE_ERROR)
             if self.on_lost is not None:
                 self.on_lost(partition)
             return partition
         if self.on_lost is not None:
-            self.on_lost(partition)  # first: a coordinator gives its members up, rather than to load again
+            self.on_lost(partition)  # first, so that a coordinator unloads its shard instead of reloading it
         partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return None
 
     def _follow(self, image: ClusterImage, topic: TopicImage, index: int, peers: Peers) -> None:
-        """Copy the partition if it is to be here, and drop it if not."""
+        """Follow the partition if it is assigned to this broker; otherwise schedule its deletion."""
         state = topic.partitions[index]
         key = (topic.id, index)
         follower = self.followed.get(key)
@@ -344,7 +344,7 @@ class Replicas:
         self._departed.pop(key, None)
         absent = self.directories.get(topic.name, index) is None
         if state.leader == NO_LEADER and absent and self._vanished_from(topic, index, state) is None:
-            return  # there is nobody to copy from; what was here may come back with its directory
+            return  # no leader to copy from, and the old log may return with its directory
         partition_log = self._log_of(image, topic, index, state)
         if partition_log.offline:
             return
@@ -431,14 +431,14 @@ class Replicas:
         return partition
 
     def _place(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
-        """Tell the metadata which directory has a replica, if it does not know."""
+        """Queue the replica's directory for AssignReplicasToDirs, if the metadata has another."""
         home = self.directories.home(topic.name, index)
-        # `Repairs` decides when a replica leaves the LOST directory.
+        # `ReplicaRepairs` decides when a replica leaves the LOST directory.
         if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
             self._unassigned[topic.id, index] = home.id
 
     def _in_background(self, topic: str, index: int, work: Work, done: Done) -> None:
-        """Run `work` beside the loop, in line with what else is done to files where the partition lives."""
+        """Run `work` off the loop, in order with the other file operations of the partition's directory."""
         home = self.directories.home(topic, index)
         if home is None or home.offline:
             done(None, FileNotFoundError(f"{topic}-{index}"))
@@ -453,7 +453,7 @@ class Replicas:
         return home if home is not None and (topic.name, index) in home.vanished else None
 
     def _log_of(self, image: ClusterImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
-        """The partition's log, with what the metadata says about the losses that the start found."""
+        """Open the partition's log, and mark the losses found at startup as damage where they matter."""
         partition_log = self._open_log(image, topic, index, state)
         partition_log.under_replicated = len(state.isr) < len(state.replicas)
         home = self._vanished_from(topic, index, state)
@@ -490,7 +490,7 @@ class Replicas:
     def belongs(self, image: ClusterImage, partition_log: PartitionLog) -> bool:
         """Whether the metadata has this log's partition on this broker, whoever leads it.
 
-        One that moved to other brokers is still `_departed`'s, which deletes it: a crash may have come before that.
+        The log of a replica that was reassigned away counts too: `_departed` deletes it, also after a crash.
         """
         if partition_log.topic == METADATA_TOPIC:
             return True
@@ -524,10 +524,10 @@ class Replicas:
 
 def _look_after_followers(partition: Partition, in_sync: InSync, *, laggards: bool) -> None:
     if len(in_sync.isr) < len(in_sync.replicas):
-        # A follower that has everything does not say so again, when it may join at last.
+        # A caught-up follower does not resend its offset when it becomes eligible, so check here.
         partition.look_for_arrivals()
         if partition.high_watermark < partition.end_offset:
-            # One that was nearly in sync counts no more once it is fenced or silent, and no request has to follow.
+            # A nearly caught-up follower stops counting once it is fenced or silent, and no request signals that.
             partition.advance()
     partition.look_for_silent()
     if laggards:

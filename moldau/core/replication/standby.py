@@ -1,8 +1,7 @@
-"""The versions of keys of a partition that another broker leads, for the moment when this one takes over.
+"""Keeps the key versions of a followed partition current, so that a failover is fast.
 
-To read them from a long log then would keep writers waiting: a gigabyte takes half a minute. So a follower reads on
-while it copies, some milliseconds at a time. It takes committed records only: no election takes those back, except an
-unclean one, after which it begins anew.
+Reading them from the log at failover would block writers for half a minute per gigabyte. So a follower reads along, a
+few milliseconds at a time. It reads only committed records; after an unclean election removes some, it starts over.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ SLICES_A_TICK = 10  # each takes a millisecond or two
 
 
 class Versions(NamedTuple):
-    """What is known, and the slices that are left to load."""
+    """The index so far, and the slices that remain to be loaded."""
 
     entries: VersionIndex
     keeper: VersionKeeper
@@ -32,7 +31,7 @@ class Versions(NamedTuple):
 
 
 class Standby:
-    """See the module. `follow` is to be called often."""
+    """Call `follow` often."""
 
     __slots__ = ("_broken", "_busy", "_in_background", "_left", "_partitions", "_slices", "index", "keeper", "log")
 
@@ -41,7 +40,7 @@ class Standby:
         self._partitions = partitions
         self._in_background = in_background
         self._busy = False
-        self._broken = False  # the log could not be read: whoever leads tries again, and says so to writers
+        self._broken = False  # the log is unreadable; as leader it tries again and reports the error to writers
         self._left = 0
         self._begin()
 
@@ -53,12 +52,12 @@ class Standby:
         self.log.least_end = LONG_MAX
 
     def over(self, partition_log: PartitionLog) -> Standby:
-        """The same of another log of the partition."""
+        """A new instance for the log that replaced this one."""
         self._busy = False
         return Standby(partition_log, self._partitions, self._in_background)
 
     def follow(self, committed: int) -> None:
-        """Read on, up to `committed`."""
+        """Continue reading up to `committed`."""
         partition_log = self.log
         if self._busy or self._broken or partition_log.offline or partition_log.long_cut is not None:
             return
@@ -75,11 +74,11 @@ class Standby:
             self._begin()
         elif least_end < LONG_MAX:
             self.log.least_end = LONG_MAX
-            self._slices = None  # they may have read what was cut off
+            self._slices = None  # they may have read truncated records
             self.keeper.lost_file()
 
     def _go_on(self, _: object, _failure: BaseException | None) -> None:
-        """In a later turn of the loop: the next slice."""
+        """Read the next slice, in a later loop iteration."""
         if not self._busy:
             return  # this broker leads by now
         self._left -= 1
@@ -102,13 +101,13 @@ class Standby:
             self._in_background(_nothing, self._go_on)
 
     def take_over(self) -> Versions:
-        """This broker leads now, and goes on with what is here."""
+        """Hand the index over when this broker becomes leader."""
         self._busy = False
         self._look_for_cuts()
         self.keeper.follows = False
-        self.keeper.replayed = 0  # that is what writers wait for
+        self.keeper.replayed = 0  # count only what writers wait for
         return Versions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))
 
 
 def _nothing() -> None:
-    """Only its turn matters."""
+    """Empty work, to schedule its callback."""

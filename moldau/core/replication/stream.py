@@ -1,13 +1,11 @@
-"""The fetch stream from one leader: one request after the other, for all partitions that are copied from there.
+"""The replica fetcher for one leader: one Fetch after another, for all partitions that are followed there.
 
-The next request leaves once everything the last answer brought is settled: written for page-cache topics, and on the
-disk for `synced` ones. So the position that a request names says what this broker cannot lose, and at most one answer
-is in memory. Each durability has a stream of its own, so that nobody waits for another one's disk.
+The next request is sent once the last response is written (page-cache topics) or synced (`synced` topics). So a fetch
+offset covers only records that this broker cannot lose, and at most one response is in memory. Each durability has its
+own fetcher, so that page-cache topics do not wait for syncs.
 
-A request may wait half a second at the leader. New partitions do not wait for that: a second request names them, and
-has a Moldau broker answer the first.
-
-Lives here: when to ask, and what follows from errors. What to ask is `asked.py`'s, one partition `follower.py`'s.
+A request may wait half a second at the leader. New partitions are sent in a second request at once, which makes a
+Moldau leader complete the first.
 """
 
 from __future__ import annotations
@@ -45,7 +43,7 @@ LATEST, EARLIEST_LOCAL = -1, -4
 Send = Callable[[Any, Callable[[Any], None], int], None]
 ThrottleOf = Callable[[Follower], Throttle | None]
 
-# What passes by itself while the metadata spreads: no reason for a warning.
+# Transient errors while metadata propagates; not worth a warning.
 _PASSING = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -67,7 +65,7 @@ _NO_SESSION = frozenset(
 
 
 class Reader(NamedTuple):
-    """Who fetches."""
+    """The fetching broker."""
 
     node_id: int
     broker_epoch: Callable[[], int]
@@ -75,7 +73,7 @@ class Reader(NamedTuple):
 
 
 class LeaderStream:
-    """See the module. `send` carries a request to the leader: (request, who hears the outcome, timeout in ms)."""
+    """`send(request, callback, timeout_ms)` sends a request to the leader."""
 
     def __init__(
         self, leader: int, send: Send, reader: Reader, config: ReplicationConfig, throttle_of: ThrottleOf
@@ -87,13 +85,13 @@ class LeaderStream:
         self._throttle_of = throttle_of
         self._followers: dict[Key, Follower] = {}
         self._asked = AskedSession()
-        self._positions: dict[Key, tuple[int, int, int]] = {}  # as the leader knows them: see `_position_of`
-        self._named: dict[Key, int] = {}  # the number of the request that named the position
+        self._positions: dict[Key, tuple[int, int, int]] = {}  # as last sent to the leader: see `_position_of`
+        self._named: dict[Key, int] = {}  # the number of the request that sent the position
         self._sent = 0
         self._delayed: dict[Key, Follower] = {}
         self._unsettled: dict[Key, Follower] = {}
-        self._waiting = 0  # requests that are out
-        self._generation = 0  # rises when what is out does not count any more
+        self._waiting = 0  # requests in flight
+        self._generation = 0  # rises when the requests in flight become obsolete
         self._failures = 0
         self._retry_at_ms = 0
 
@@ -102,11 +100,11 @@ class LeaderStream:
 
     @property
     def idle(self) -> bool:
-        """No partition is copied, and no request is out."""
+        """Whether there is no partition to fetch and no request in flight."""
         return not self._followers and not self._waiting
 
     def add(self, follower: Follower) -> None:
-        """Copy one more partition. Call `pump` when all are added."""
+        """Add a partition. Call `maybe_fetch` after adding all."""
         key = _key(follower)
         self._followers[key] = follower
         follower.on_settled = self._settled
@@ -114,7 +112,6 @@ class LeaderStream:
         self._ask_for(key, follower)
 
     def remove(self, follower: Follower) -> None:
-        """Copy a partition no more."""
         follower.on_settled = follower.on_begins_later = None
         key = _key(follower)
         if self._followers.get(key) is follower:
@@ -125,13 +122,13 @@ class LeaderStream:
             self.pump()
 
     def repeat(self, follower: Follower) -> None:
-        """Name a position again: the log begins later, or the leader may have been told another one since."""
+        """Resend a partition's offsets: its log start offset moved, or the leader may have stale ones."""
         key = _key(follower)
         if key in self._positions:
             self._asked.want(key)
 
     def tick(self, now_ms: int) -> None:
-        """Ask again for what had to wait. To be called often."""
+        """Retry the delayed partitions that are due. Call it often."""
         for key, follower in list(self._delayed.items()):
             if follower.retry_at_ms <= now_ms:
                 del self._delayed[key]
@@ -139,26 +136,26 @@ class LeaderStream:
         self.pump()
 
     def _ask_for(self, key: Key, follower: Follower) -> None:
-        """Name its position in the next request, which waits until that is settled."""
+        """Include the partition in the next request, which waits until its last records are stored."""
         if follower.log.offline:
             self._asked.forget(key)
         elif follower.cutting:
             self._asked.forget(key)
             self._positions.pop(key, None)
-            self._delayed[key] = follower  # until a tick finds that it is done
+            self._delayed[key] = follower  # until the truncation is done
         elif not follower.settled:
             self._unsettled[key] = follower
         elif (throttle := self._throttle_of(follower)) is not None and throttle.exceeded(self._reader.now_ms()):
             self._asked.forget(key)
             self._positions.pop(key, None)
-            self._delayed[key] = follower  # until a tick finds that there is room again
+            self._delayed[key] = follower  # until the throttle allows more
         elif self._positions.get(key) != _position_of(follower):
             self._asked.want(key)
 
     def _settled(self, follower: Follower) -> None:
         key = _key(follower)
         if self._unsettled.pop(key, None) is not None:
-            if follower.failed and not follower.log.offline:  # asked at once, the leader would send the same again
+            if follower.failed and not follower.log.offline:  # back off, or the leader resends at once
                 follower.failed = False
                 self._delay(key, follower)
             else:
@@ -166,7 +163,7 @@ class LeaderStream:
             self.pump()
 
     def pump(self) -> None:
-        """Send the next request, if it is time for it."""
+        """Send the next request, if one is due."""
         if self._unsettled or not self._asked or self._reader.now_ms() < self._retry_at_ms:
             return
         if self._waiting > 1 or (self._waiting and not self._asked.has_new):
@@ -188,7 +185,7 @@ class LeaderStream:
         self._positions[key], self._named[key] = _position_of(follower), self._sent
         return follower.ask(self._config.fetch_max_bytes)
 
-    # -- answers
+    # -- responses
 
     def _answered(self, generation: int, number: int, outcome: FetchResponse | LinkFailure) -> None:
         if generation != self._generation:
@@ -207,16 +204,16 @@ class LeaderStream:
                 if follower is None or key in self._delayed:
                     continue
                 if self._named.get(key, number + 1) > number or self._positions.get(key) != _position_of(follower):
-                    continue  # it changed while the request was out, and is asked for anew
+                    continue  # it changed while the request was in flight, and is fetched again
                 take = partial(self._take, key, follower, answer)
-                if alone:  # nothing else comes with it that one write would serve too
+                if alone:  # no other partition to batch the write with
                     follower.log.keeper.write_at_once(take)
                 else:
                     take()
         self.pump()
 
     def _failed(self, why: LinkFailure | ErrorCode) -> None:
-        """No partition was answered. What the leader remembers of the request is not known."""
+        """The whole request failed, so the state of the leader's session is unknown."""
         self._asked.begin_anew()
         self._waiting = 0
         self._generation += 1
@@ -258,10 +255,10 @@ class LeaderStream:
         follower.delay(self._reader.now_ms(), self._config.fetch_backoff_ms)
         self._delayed[key] = follower
 
-    # -- a position that the leader does not have
+    # -- OFFSET_OUT_OF_RANGE
 
     def _find_range(self, key: Key, follower: Follower) -> None:
-        """Ask where the leader's log begins and ends, and go on there."""
+        """Get the leader's log start and end offsets, then truncate or restart the log to match."""
 
         def ask(timestamp: int, then: Callable[[int], None]) -> None:
             part = ListOffsetsPartition(follower.index, follower.leader_epoch, timestamp)
@@ -285,7 +282,7 @@ class LeaderStream:
                 elif step.way is Way.ANEW:
                     follower.begin_anew(step.offset)
             except (MoldauError, OSError) as error:
-                log.warning("%s-%d cannot be cut: %s", follower.topic, follower.index, error)
+                log.warning("%s-%d cannot be truncated: %s", follower.topic, follower.index, error)
                 self._delay(key, follower)
                 return
             self._ask_for(key, follower)
@@ -299,5 +296,5 @@ def _key(follower: Follower) -> Key:
 
 
 def _position_of(follower: Follower) -> tuple[int, int, int]:
-    """What makes a request name a partition again."""
+    """A partition is resent in an incremental fetch when one of these changes."""
     return follower.log.end_offset, follower.log.start_offset, follower.leader_epoch

@@ -1,6 +1,6 @@
-"""How fast replicas may be copied that a topic lists as throttled: during a reassignment, for instance.
+"""Replication throttles (KIP-73), for example during a reassignment. Pure.
 
-Replicas that are in sync are never held back: they would fall out of it (KIP-73). Pure.
+In-sync replicas are never throttled, because they would drop out of the ISR.
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ from moldau.core.base.options import LONG_MAX, Option
 
 ALL = ("*",)
 
-# What was not copied for so long may follow at once. A follower that was held back is answered half a second later
-# (replica.fetch.wait.max.ms): without this, the rate would end at one answer for each such wait.
+# Unused rate from this long ago may be spent at once. A throttled follower gets its response half a second later
+# (replica.fetch.wait.max.ms), so without credit the rate would be capped at one response per wait.
 CREDIT_MS = 1000
 LEADER_RATE, FOLLOWER_RATE = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
 
-# They are set while a broker runs, and never in its file.
+# These are dynamic configs only.
 RATES = {
     key: Option(key, "", int, LONG_MAX, "Bytes per second for the replicas that topics list as throttled.", at_least=0)
     for key in (LEADER_RATE, FOLLOWER_RATE)
@@ -28,7 +28,7 @@ def is_throttled(listed: tuple[str, ...], index: int, broker: int) -> bool:
 
 
 class Throttle:
-    """Bytes per second: who was given some waits until their time is over."""
+    """A limit in bytes per second: after a transfer, the next waits until its time has passed."""
 
     __slots__ = ("_free_at_ms", "_rate")
 
@@ -47,7 +47,7 @@ class Throttle:
             self._rate, self._free_at_ms = rate, 0
 
     def record(self, size: int, now_ms: int) -> None:
-        """So many bytes were copied."""
+        """Record a transfer of `size` bytes."""
         if self._rate != LONG_MAX:
             self._free_at_ms = max(self._free_at_ms, now_ms - CREDIT_MS) + size * 1000 // max(self._rate, 1)
 
@@ -57,7 +57,7 @@ class Throttle:
 
 
 def parse_rate(text: str | None) -> int:
-    """A rate as the metadata has it; no limit for none, and for what another controller took that is none."""
+    """Parse a rate from the metadata. A missing or invalid value, which another controller may accept, is no limit."""
     try:
         rate = LONG_MAX if text is None else RATES[LEADER_RATE].parse(text)
     except ConfigError:

@@ -1,7 +1,6 @@
-"""Slices of work of many partitions share the time of a turn of the loop.
+"""Limits the time that background slices of all partitions take in one loop iteration.
 
-One slice takes a millisecond or two. Those of a hundred partitions in one turn would make heartbeats and votes late.
-Never here: what a slice does.
+A slice takes a millisecond or two. A hundred of them in one iteration would delay heartbeats and votes.
 """
 
 from __future__ import annotations
@@ -9,22 +8,22 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-TURN_MS = 3  # no slice begins later in a turn
+TURN_MS = 3  # no slice starts later than this in an iteration
 
 
 class Turns:
-    """`now_ms` is monotonic. `call_soon` calls something in the next turn of the loop."""
+    """`now_ms` is monotonic. `call_soon` runs a call in the next loop iteration."""
 
     __slots__ = ("_call_soon", "_now_ms", "_until_ms", "_waiting")
 
     def __init__(self, now_ms: Callable[[], int], call_soon: Callable[[Callable[[], None]], object]) -> None:
         self._now_ms = now_ms
         self._call_soon = call_soon
-        self._until_ms: int | None = None  # None: nothing was done in this turn
+        self._until_ms: int | None = None  # None until the first slice of this iteration
         self._waiting: deque[Callable[[], None]] = deque()
 
     def has_time(self) -> bool:
-        """Whether a slice may begin now. The first question of a turn begins its time."""
+        """Whether a slice may start now. The first call of an iteration starts its budget."""
         if self._until_ms is None:
             self._until_ms = self._now_ms() + TURN_MS
             self._call_soon(self._next_turn)
@@ -32,7 +31,7 @@ class Turns:
         return self._now_ms() < self._until_ms
 
     def run(self, call: Callable[[], None]) -> None:
-        """Now, or in the first turn that has time for it; in the order of asking."""
+        """Run `call` now, or in the first iteration that has time for it, in FIFO order."""
         if not self._waiting and self.has_time():
             call()
         else:

@@ -1,6 +1,6 @@
-"""Answers that wait for a partition: produced batches for their acknowledgement, fetches for bytes.
+"""Delayed operations: produce responses that wait for an offset, and fetches that wait for data.
 
-Pure bookkeeping: a `Partition` tells these when its offsets move.
+A `Partition` notifies them when its offsets move.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from moldau.core.base.pending import WEIGHT, Pending
 
 
 class Settled(Protocol):
-    """What waits for an offset to be acknowledged."""
+    """Waits for an offset to be acknowledged."""
 
     deadline_ms: int
 
@@ -22,7 +22,7 @@ class Settled(Protocol):
 
 
 class PartsPending(Pending[Any]):
-    """An answer that waits for an offset of each of its partitions."""
+    """A response that waits for an offset in each of its partitions."""
 
     __slots__ = ("deadline_ms", "remaining", "response")
 
@@ -38,7 +38,7 @@ class PartsPending(Pending[Any]):
 
 
 class ProducePending(PartsPending):
-    """A Produce answer. `part` is a partition's piece of it; its error is filled in here."""
+    """A delayed Produce response. `part` is one partition's response, whose error is filled in here."""
 
     __slots__ = ()
 
@@ -55,15 +55,15 @@ class ProducePending(PartsPending):
                 listener(self.value)
 
     def failed(self, part: Any, code: ErrorCode) -> None:
-        """Tell in the answer that the offset never will be acknowledged, or was not in time."""
+        """Set a partition's error."""
         part.error_code = code
-        if code is not ErrorCode.REQUEST_TIMED_OUT:  # then the batch is in the log, and its offset true
+        if code is not ErrorCode.REQUEST_TIMED_OUT:  # after a timeout the batch is in the log, and its offset is valid
             part.base_offset = -1
             part.log_append_time_ms = -1
 
 
 class EarlyProducePending(ProducePending):
-    """A Produce answer of a version that has no room for what is wrong with single records."""
+    """A delayed Produce response of a version without per-record errors."""
 
     __slots__ = ()
 
@@ -77,15 +77,15 @@ class Callback:
         self._then = then
         self.deadline_ms = deadline_ms
 
-    def settled(self, part: Any, code: ErrorCode) -> None:  # noqa: ARG002 - the shape of `Settled`
+    def settled(self, part: Any, code: ErrorCode) -> None:  # noqa: ARG002 - required by the protocol
         self._then(code)
 
 
 class FetchWaiter(Protocol):
-    """What waits for records to become visible."""
+    """Waits for records to become readable."""
 
     def advanced(self, partition: Any) -> None:
         """Something changed in `partition`: more may be read, or it failed or went away."""
 
     def committed(self) -> None:
-        """The high watermark moved on. A follower needs no answer at once: it hears of it in the next one."""
+        """The high watermark advanced. A follower learns that from its next response, and needs none now."""

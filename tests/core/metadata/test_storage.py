@@ -70,7 +70,7 @@ def test_another_directory_joins_behind_the_first() -> None:
     more = prepare(formatter(files)._replace(random=lambda size: b"r" * size), ["/d", "/new"], 1, "")
     assert (more.cluster_id, more.directory_ids[0]) == (identity.cluster_id, identity.directory_ids[0])
     assert files.list("/new") == ["meta.properties"]
-    with pytest.raises(StorageError, match="put it behind the others"):
+    with pytest.raises(StorageError, match="put it after the others"):
         prepare(formatter(files), ["/newer", "/d"], 1, "")
 
 
@@ -83,7 +83,7 @@ def test_no_metadata_begins_beside_partitions() -> None:
         prepare(formatter(files), ["/d", "/e"], 1, "", "/e")
     assert prepare(formatter(files), ["/e"], 1, "").directory_ids == identity.directory_ids[1:]
     files.make_directory("/e/orders-0")
-    with pytest.raises(StorageError, match=r"/e holds orders-0, but /e no metadata that knows it"):
+    with pytest.raises(StorageError, match=r"/e holds orders-0, but /e has no metadata for it"):
         prepare(formatter(files), ["/e"], 1, "")
 
 

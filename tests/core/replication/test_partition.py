@@ -228,7 +228,7 @@ def test_one_who_fails_does_not_keep_the_others_from_their_answers(caplog: pytes
     partition.wait_committed(9, closed, None)
     partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     assert closed.told == [(None, ErrorCode.NOT_LEADER_OR_FOLLOWER)]
-    assert "somebody who waited for orders-0 failed" in caplog.text
+    assert "a delayed operation on orders-0 failed" in caplog.text
 
 
 def test_who_waits_for_less_is_not_held_up_by_who_came_before() -> None:
