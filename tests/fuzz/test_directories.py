@@ -15,7 +15,7 @@ from moldau.core.base.errors import ConfigError, CorruptData, Refusal, StorageEr
 from moldau.core.log.config import LogConfig
 from moldau.core.log.names import LOCK_FILE, METADATA_TOPIC
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.quorum.driver import QuorumConfig
+from moldau.core.quorum.config import QuorumConfig
 from tests.conftest import Result
 from tests.support.disk_node import DiskNode
 from tests.support.images import Random

@@ -15,8 +15,11 @@ from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.metadata import storage
 from moldau.core.metadata.controller import Controller, ControllerSettings
 from moldau.core.metadata.creation import Defaults
-from moldau.core.quorum.driver import METADATA_TOPIC_ID, Host, QuorumConfig, QuorumDriver
+from moldau.core.quorum.config import QuorumConfig
+from moldau.core.quorum.driver import QuorumDriver
+from moldau.core.quorum.host import Host
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
+from moldau.core.quorum.wire import METADATA_TOPIC_ID
 from tests.support.images import Random, registration
 from tests.support.manual_log import Deferred
 

@@ -20,7 +20,9 @@ from moldau.core.metadata import storage
 from moldau.core.metadata.controller import Controller, ControllerSettings
 from moldau.core.metadata.creation import Defaults, NewTopic
 from moldau.core.protocol.batch import HEADER, RecordBatch
-from moldau.core.quorum.driver import Host, QuorumConfig, QuorumDriver
+from moldau.core.quorum.config import QuorumConfig
+from moldau.core.quorum.driver import QuorumDriver
+from moldau.core.quorum.host import Host
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
 from tests.support.images import Random
 from tests.support.memory_files import MemoryFiles

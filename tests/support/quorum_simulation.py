@@ -33,12 +33,15 @@ from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, Li
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse, SupportedFeatureKey
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from moldau.core.quorum import snapshot, wire
-from moldau.core.quorum.driver import METADATA_TOPIC_ID, Host, KnownNodes, QuorumConfig, QuorumDriver
+from moldau.core.quorum.config import QuorumConfig
+from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.entries import Entry
+from moldau.core.quorum.host import Host, KnownNodes
 from moldau.core.quorum.membership import FEATURE
 from moldau.core.quorum.raft import Role
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
+from moldau.core.quorum.wire import METADATA_TOPIC_ID
 from tests.support.manual_log import ManualLog
 from tests.support.memory_files import MemoryFiles
 

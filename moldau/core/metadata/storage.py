@@ -39,11 +39,9 @@ from moldau.core.metadata.decision import Record
 from moldau.core.metadata.image import ClusterImage
 from moldau.core.metadata.names import CLUSTER_METADATA
 from moldau.core.quorum import self_formatted, snapshot
-from moldau.core.quorum.driver import METADATA_TOPIC_ID
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
-
-__all__ = ["METADATA_DIRECTORY", "METADATA_TOPIC_ID", "Formatter", "Identity", "prepare", "read_bootstrap"]
+from moldau.core.quorum.wire import METADATA_TOPIC_ID
 
 log = logging.getLogger("moldau.metadata")
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.ids import ZERO_UUID
@@ -29,11 +29,9 @@ from moldau.core.protocol.messages.fetch_snapshot import (
 from moldau.core.protocol.messages.vote import AskedVote, VoteRequest, VoteResponse
 from moldau.core.quorum import self_formatted, wire
 from moldau.core.quorum.raft import NEVER_MS, LogEnd
+from moldau.core.quorum.replica import QuorumReplica
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey
-
-if TYPE_CHECKING:
-    from moldau.core.quorum.driver import QuorumDriver
 
 log = logging.getLogger("moldau.quorum")
 
@@ -63,8 +61,8 @@ class _Reader(NamedTuple):
 
 
 class Answers:
-    def __init__(self, driver: QuorumDriver) -> None:
-        self._driver = driver
+    def __init__(self, quorum: QuorumReplica) -> None:
+        self._quorum = quorum
         self.waiting: list[_Waiting] = []
         self._readers: dict[ReplicaKey, _Reader] = {}
         self._was_fetched = False  # by a node of this cluster
@@ -78,10 +76,10 @@ class Answers:
 
     def answer(self, request: Any, version: int, listener: str) -> Any:
         """The response, or a `Pending`. A request for another cluster or topic gets a top-level error."""
-        own = self._driver.nodes.cluster_id
+        own = self._quorum.nodes.cluster_id
         kind = type(request)
         if own and self._is_claim(request, own):
-            self._driver.halt_claimed(request.cluster_id or own)
+            self._quorum.halt_claimed(request.cluster_id or own)
             return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
         if own and request.cluster_id not in (None, own):
             return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
@@ -89,23 +87,23 @@ class Answers:
         if asked is None or not _VALID[kind](request, asked):
             return _RESPONSES[kind](error_code=ErrorCode.INVALID_REQUEST)
         answer = self._kinds[kind](request, asked, version, listener)
-        return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._driver.forgetful else answer
+        return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._quorum.forgetful else answer
 
     def _is_claim(self, request: Any, cluster_id: str) -> bool:
-        driver = self._driver
-        if not driver.self_formatted or driver.forgetful:
+        quorum = self._quorum
+        if not quorum.self_formatted or quorum.forgetful:
             return False
-        alone = driver.raft.alone
-        just_founded = alone and driver.epoch <= 1 and not self._was_fetched
-        return self_formatted.is_claim(request, cluster_id, driver.me, alone=alone, just_founded=just_founded)
+        alone = quorum.raft.alone
+        just_founded = alone and quorum.epoch <= 1 and not self._was_fetched
+        return self_formatted.is_claim(request, cluster_id, quorum.me, alone=alone, just_founded=just_founded)
 
     # --- elections ---------------------------------------------------------------------------------------------------
 
     def _vote(self, request: VoteRequest, asked: AskedVote, version: int, listener: str) -> VoteResponse:
-        driver = self._driver
-        raft, now_ms = driver.raft, self._now_ms()
+        quorum = self._quorum
+        raft, now_ms = quorum.raft, self._now_ms()
         code, granted = ErrorCode.NONE, False
-        if asked.replica_epoch < driver.epoch:
+        if asked.replica_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         elif not self._is_meant(request.voter_id, asked.voter_directory_id):
             raft.learn(asked.replica_epoch, -1, (), now_ms)
@@ -114,91 +112,91 @@ class Answers:
             candidate = ReplicaKey(asked.replica_id, asked.replica_directory_id)
             end = LogEnd(asked.last_offset_epoch, asked.last_offset)
             granted = raft.vote(candidate, asked.replica_epoch, end, now_ms, pre_vote=asked.pre_vote)
-        driver.settle()
-        leads = driver.leadership.as_told_to(asked.replica_id)
+        quorum.settle()
+        leads = quorum.leadership.as_told_to(asked.replica_id)
         return wire.voted(code, leads, listener, version, granted=granted)
 
     def _begin_epoch(
         self, request: BeginQuorumEpochRequest, asked: BegunEpoch, version: int, listener: str
     ) -> BeginQuorumEpochResponse:
-        driver = self._driver
+        quorum = self._quorum
         code = ErrorCode.NONE
-        if asked.leader_epoch < driver.epoch:
+        if asked.leader_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
             where = wire.endpoints_of(request.leader_endpoints)
-            driver.raft.learn(asked.leader_epoch, asked.leader_id, where, self._now_ms())
+            quorum.raft.learn(asked.leader_epoch, asked.leader_id, where, self._now_ms())
             if not self._is_meant(request.voter_id, asked.voter_directory_id):
                 code = ErrorCode.INVALID_VOTER_KEY
-        driver.settle()
-        return wire.begun(code, driver.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
+        quorum.settle()
+        return wire.begun(code, quorum.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
 
     def _end_epoch(
         self, request: EndQuorumEpochRequest, asked: EndedEpoch, version: int, listener: str
     ) -> EndQuorumEpochResponse:
-        driver = self._driver
+        quorum = self._quorum
         code, now_ms = ErrorCode.NONE, self._now_ms()
-        if asked.leader_epoch < driver.epoch:
+        if asked.leader_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
             where = wire.endpoints_of(request.leader_endpoints)
-            driver.raft.learn(asked.leader_epoch, asked.leader_id, where, now_ms)
+            quorum.raft.learn(asked.leader_epoch, asked.leader_id, where, now_ms)
             successors = [
                 ReplicaKey(each.candidate_id, each.candidate_directory_id) for each in asked.preferred_candidates
             ]
             successors = successors or [ReplicaKey(id, ZERO_UUID) for id in asked.preferred_successors]
-            driver.raft.ended(asked.leader_id, successors, now_ms)
-        driver.settle()
-        return wire.ended(code, driver.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
+            quorum.raft.ended(asked.leader_id, successors, now_ms)
+        quorum.settle()
+        return wire.ended(code, quorum.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
 
     def _is_meant(self, id: int, directory_id: bytes) -> bool:
         """Whether a request is addressed to this voter, and not to an earlier one at the same address."""
-        return id < 0 or ReplicaKey(id, directory_id).matches(self._driver.me)
+        return id < 0 or ReplicaKey(id, directory_id).matches(self._quorum.me)
 
     # --- fetches -----------------------------------------------------------------------------------------------------
 
     def _fetch(self, request: FetchRequest, _asked: FetchPartition, version: int, listener: str) -> Any:
         self._was_fetched = True
         answer = self._read(request, version, listener)
-        self._driver.settle()  # this fetch may complete a majority
+        self._quorum.settle()  # this fetch may complete a majority
         if request.max_wait_ms <= 0 or self._says_something(request, answer):
             return answer
         waiting: Pending[FetchResponse] = Pending()
         place = _Waiting(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
         waiting.on_abandoned = lambda: self.waiting.remove(place) if place in self.waiting else None
         self.waiting.append(place)
-        self._driver.settle()  # sets the timer
+        self._quorum.settle()  # sets the timer
         return waiting
 
     def _read(self, request: FetchRequest, version: int, listener: str) -> FetchResponse:
         """The response as of now. The fetching replica has everything below its fetch offset on disk."""
-        driver = self._driver
+        quorum = self._quorum
         asked: FetchPartition = request.topics[0].partitions[0]
         replica_id = request.replica_state.replica_id if request.replica_id < 0 else request.replica_id
         answer = PartitionData(0, high_watermark=NO_WATERMARK, records=b"")
-        answer.error_code = self._driver.leads(asked.current_leader_epoch)
-        progress = driver.raft.progress
+        answer.error_code = self._quorum.leads(asked.current_leader_epoch)
+        progress = quorum.raft.progress
         if not answer.error_code and progress is not None:
             try:
                 self._fill(answer, asked, request.max_bytes)
             except (CorruptData, OSError) as error:
                 log.error("the metadata log cannot be read: %s", error)
                 answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-                return wire.fetched(answer, driver.leadership, listener, version)
+                return wire.fetched(answer, quorum.leadership, listener, version)
             if answer.diverging_epoch.epoch < 0 and answer.snapshot_id.epoch < 0 and replica_id >= 0:
                 key = ReplicaKey(replica_id, asked.replica_directory_id)
-                driver.raft.replica_fetched(key, asked.fetch_offset, self._now_ms())
+                quorum.raft.replica_fetched(key, asked.fetch_offset, self._now_ms())
                 if key in self._readers:
                     self._reads_log(key, asked.fetch_offset)
-            answer.log_start_offset = driver.log.start_offset
+            answer.log_start_offset = quorum.log.start_offset
             if progress.high_watermark is not None:
                 answer.high_watermark = progress.high_watermark
-        return wire.fetched(answer, driver.leadership.as_told_to(replica_id), listener, version)
+        return wire.fetched(answer, quorum.leadership.as_told_to(replica_id), listener, version)
 
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
         """Fill in records, or the diverging epoch, or the snapshot that the replica needs first."""
-        driver = self._driver
-        own, newest, oldest = driver.log, driver.snapshot, driver.oldest
+        quorum = self._quorum
+        own, newest, oldest = quorum.log, quorum.snapshot, quorum.oldest
         offset, epoch = asked.fetch_offset, asked.last_fetched_epoch
         if newest is not None and oldest is not None and newest.offset > 0:
             if epoch > newest.epoch and 0 < offset <= own.start_offset:
@@ -213,7 +211,7 @@ class Answers:
         if offset > 0:
             known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
             if end < 0:
-                known, end = driver.log_end()
+                known, end = quorum.log_end()
             if known != epoch or end < offset:
                 answer.diverging_epoch = fetch.EpochEndOffset(known, end)
                 return
@@ -236,25 +234,25 @@ class Answers:
     def _fetch_snapshot(
         self, request: FetchSnapshotRequest, asked: AskedSnapshot, version: int, listener: str
     ) -> FetchSnapshotResponse:
-        driver = self._driver
-        answer = PartitionSnapshot(0, self._driver.leads(asked.current_leader_epoch), unaligned_records=b"")
+        quorum = self._quorum
+        answer = PartitionSnapshot(0, self._quorum.leads(asked.current_leader_epoch), unaligned_records=b"")
         id = SnapshotId(asked.snapshot_id.end_offset, asked.snapshot_id.epoch)
         if not answer.error_code:
             answer.error_code = self._fill_piece(answer, id, asked.position, request.max_bytes)
         if not answer.error_code:
             key, now_ms = ReplicaKey(request.replica_id, asked.replica_directory_id), self._now_ms()
-            driver.raft.replica_heard(key, now_ms)
+            quorum.raft.replica_heard(key, now_ms)
             if key in self._readers or len(self._readers) < READERS_MAX:
                 self._readers[key] = _Reader(id, now_ms)
-        leads = driver.leadership.as_told_to(request.replica_id)
+        leads = quorum.leadership.as_told_to(request.replica_id)
         return wire.snapshot_fetched(answer, leads, listener, version)
 
     def _fill_piece(self, answer: PartitionSnapshot, id: SnapshotId, position: int, max_bytes: int) -> ErrorCode:
-        driver = self._driver
+        quorum = self._quorum
         if id.offset == 0:
             return ErrorCode.SNAPSHOT_NOT_FOUND
         try:
-            piece, size = driver.snapshots.read_piece(id, max(position, 0), max(max_bytes, 0))
+            piece, size = quorum.snapshots.read_piece(id, max(position, 0), max(max_bytes, 0))
         except FileNotFoundError:  # a newer one took its place
             return ErrorCode.SNAPSHOT_NOT_FOUND
         except OSError as error:
@@ -268,7 +266,7 @@ class Answers:
 
     def _reads_log(self, key: ReplicaKey, offset: int) -> None:
         """The replica has its snapshot, and is fetching the log up to the newest snapshot."""
-        newest, reader = self._driver.snapshot, self._readers[key]
+        newest, reader = self._quorum.snapshot, self._readers[key]
         if newest is None or offset >= newest.offset:
             del self._readers[key]
         else:
@@ -306,7 +304,7 @@ class Answers:
                     each.answer.complete(answer)
 
     def _now_ms(self) -> int:
-        return self._driver.host.clock.monotonic_ms()
+        return self._quorum.host.clock.monotonic_ms()
 
 
 def _valid_vote(_request: VoteRequest, asked: AskedVote) -> bool:

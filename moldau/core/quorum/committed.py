@@ -13,15 +13,15 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.stored.raft import LeaderChangeMessage
 from moldau.core.quorum.entries import read_entries
-from moldau.core.quorum.raft import LogEnd
-
-if TYPE_CHECKING:
-    from moldau.core.quorum.driver import QuorumDriver
+from moldau.core.quorum.host import Host
+from moldau.core.quorum.raft import LogEnd, Raft
+from moldau.core.quorum.snapshot import SnapshotId
 
 log = logging.getLogger("moldau.quorum")
 
@@ -36,11 +36,21 @@ class Anchor(NamedTuple):
     batch: bytes
 
 
+class _Owner(Protocol):
+    """The replica, which may replace its `log` and `raft` at any time."""
+
+    host: Host
+    log: PartitionLog
+    raft: Raft
+    oldest: SnapshotId | None
+    retired: bool
+
+
 class CommittedOffset:
     """The highest offset below which this replica's log is known to be committed."""
 
-    def __init__(self, driver: QuorumDriver, directory: str) -> None:
-        self._driver = driver
+    def __init__(self, owner: _Owner, directory: str) -> None:
+        self._owner = owner
         self._path = f"{directory}/{FILE}"
         self._loaded = 0  # from the file and the log, at startup
         self._epoch_opened = 0
@@ -49,7 +59,7 @@ class CommittedOffset:
 
     @property
     def offset(self) -> int:
-        return max(self._loaded, self._driver.high_watermark)
+        return max(self._loaded, self._owner.raft.high_watermark)
 
     def scan(self, batch: bytes) -> None:
         """Examine a stored batch, in log order. This covers directories without the file, such as backups.
@@ -69,9 +79,9 @@ class CommittedOffset:
 
     def load(self) -> None:
         """Read the file."""
-        own = self._driver.log
+        own = self._owner.log
         try:
-            offset, epoch = map(int, self._driver.host.files.read_file(self._path).split())
+            offset, epoch = map(int, self._owner.host.files.read_file(self._path).split())
         except FileNotFoundError:
             return
         except (OSError, ValueError) as error:
@@ -83,22 +93,22 @@ class CommittedOffset:
 
     def advanced(self) -> None:
         """Save the new high watermark. The only voter never follows, so it needs no file."""
-        driver = self._driver
-        offset = min(driver.high_watermark, driver.log.synced_offset)
-        if self._writing or driver.retired or driver.raft.alone:
+        owner = self._owner
+        offset = min(owner.raft.high_watermark, owner.log.synced_offset)
+        if self._writing or owner.retired or owner.raft.alone:
             return
-        if offset <= max(self._written, driver.log.start_offset):
+        if offset <= max(self._written, owner.log.start_offset):
             return
         self._writing = True
-        content = f"{offset} {driver.log.leader_epochs.epoch_at(offset - 1)}\n".encode()
-        write = partial(driver.host.files.write_file, self._path, content)
-        driver.host.worker.submit(write, partial(self._done, offset))
+        content = f"{offset} {owner.log.leader_epochs.epoch_at(offset - 1)}\n".encode()
+        write = partial(owner.host.files.write_file, self._path, content)
+        owner.host.worker.submit(write, partial(self._done, offset))
 
     def _done(self, offset: int, _result: None, error: BaseException | None) -> None:
         if error is not None:
             log.warning("%s cannot be written: %s", self._path, error)
         self._written = offset  # after a failure the next commit tries again
-        self._driver.host.after(WRITE_INTERVAL_MS, self._write_again)
+        self._owner.host.after(WRITE_INTERVAL_MS, self._write_again)
 
     def _write_again(self) -> None:
         self._writing = False
@@ -106,8 +116,8 @@ class CommittedOffset:
 
     def anchor(self) -> Anchor | None:
         """The last committed batch; None if only a snapshot has it. Raises CorruptData, OSError."""
-        driver = self._driver
-        own, offset = driver.log, self.offset
+        owner = self._owner
+        own, offset = owner.log, self.offset
         if not own.start_offset < offset <= own.end_offset:
             return None
         batch = next(iter(own.batches(offset - 1, offset)), None)
@@ -119,5 +129,5 @@ class CommittedOffset:
             return Anchor(LogEnd(epoch_before, base), bytes(batch))
         if base == 0:
             return Anchor(LogEnd(0, 0), bytes(batch))
-        oldest = driver.oldest
+        oldest = owner.oldest
         return Anchor(LogEnd(oldest.epoch, base), bytes(batch)) if oldest and oldest.offset == base else None

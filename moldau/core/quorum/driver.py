@@ -7,59 +7,44 @@ the high watermark, which a majority of the voters has on disk.
 from __future__ import annotations
 
 import logging
-from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Refusal, StorageError
 from moldau.core.base.options import KIB
-from moldau.core.base.recent import Recent
-from moldau.core.net.links import Address, LinkFailure
-from moldau.core.protocol.batch import RecordBatch, read_batches
-from moldau.core.protocol.stored.raft import KRaftVersionRecord, LeaderChangeMessage, VotersRecord
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.net.links import LinkFailure
+from moldau.core.protocol.batch import RecordBatch
+from moldau.core.protocol.stored.raft import KRaftVersionRecord, LeaderChangeMessage
 from moldau.core.quorum import election, self_formatted, snapshot, wire
 from moldau.core.quorum.answering import Answers
-from moldau.core.quorum.committed import CommittedOffset
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.election import ElectionState
-from moldau.core.quorum.entries import ControlType, Entry, control_batch, data_batch, read_entries
+from moldau.core.quorum.entries import ControlType, Entry, data_batch, read_entries
 from moldau.core.quorum.following import Fetcher
 from moldau.core.quorum.host import Host, KnownNodes, StateMachine
 from moldau.core.quorum.membership import Membership
-from moldau.core.quorum.raft import NEVER_MS, LogEnd, Raft, Ready, Role, Sending
-from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
-from moldau.core.quorum.snapshot_taker import SnapshotTaker
+from moldau.core.quorum.raft import NEVER_MS, Ready, Role, Sending
+from moldau.core.quorum.replica import QuorumReplica, record_voters
+from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import (
     LOGGED_VOTERS,
-    STATIC_VOTERS,
     ReplicaKey,
     Voter,
-    VoterEndpoint,
     VoterHistory,
-    VoterSet,
-    from_record,
     leader_change_voters,
     to_record,
 )
 from moldau.core.quorum.wire import Leadership
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import PartitionLog
-
-__all__ = ["METADATA_TOPIC_ID", "Host", "KnownNodes", "QuorumConfig", "QuorumDriver", "StateMachine"]
 
 log = logging.getLogger("moldau.quorum")
 
 # Entries that another leader committed are replayed in slices of about this size, one per loop iteration.
 SLICE_BYTES = 256 * KIB
 
-METADATA_TOPIC_ID = wire.TOPIC_ID
 
-_OFFSET_BYTES = 8  # a batch begins with its offset, which the log gives it
-
-
-class QuorumDriver:
+class QuorumDriver(QuorumReplica):
     """Runs one replica. Call `load`, then `start`; the state machine may `append` while it leads."""
 
     def __init__(
@@ -71,90 +56,17 @@ class QuorumDriver:
         config: QuorumConfig,
         nodes: KnownNodes | None = None,
     ):
-        self.host = host
-        self.config = config
-        self.nodes = nodes or KnownNodes()
-        self.me = me
-        self.log = metadata_log
-        self._prepare_log()
-        self._directory = directory
-        self.snapshots = SnapshotStore(host.files, directory)
-        self.snapshot: SnapshotId | None = None  # the newest one
-        self.oldest: SnapshotId | None = None  # where the log starts: older, if replicas still download that one
-        # A node with only bootstrap servers learns the voters from the leader.
-        first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
-        self.history = VoterHistory(VoterSet(first, STATIC_VOTERS))
-        self.raft = self._make_raft(ElectionState())
-        self.committed = CommittedOffset(self, directory)
-        self.self_formatted = False
+        super().__init__(metadata_log, directory, host, me, config, nodes)
         self._answers = Answers(self)
         self._fetcher = Fetcher(self)
         self.membership = Membership(self)
         self._machine: StateMachine | None = None
-        self._leading = False  # `StateMachine.lead` was called
         self._told = Leadership(-1, -1)  # the leadership last reported to the state machine
         self._applied = 0  # the state machine has everything below
         self._replaying = False
-        self._leader_watermark = 0  # the leader's high watermark; this log may end below it
         self._alarm_ms = NEVER_MS
-        self.retired = False
-        # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
-        self.may_join: Callable[[], bool] = _always
-        self.forgetful = False  # halted, or a vote could not be written: it stops responding and exits
-        self._snapshots_taken = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
-        self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
-        self.appended = Recent()  # entries
-        self.commit_ms = Recent()  # time from append to commit
-
-    def _prepare_log(self) -> None:
-        self.log.topic_id = METADATA_TOPIC_ID  # a directory that Apache Kafka formatted has no partition.metadata yet
-        self.log.reconfigure(self.config.log_config())
-
-    def _make_raft(self, stored: ElectionState) -> Raft:
-        host, config = self.host, self.config
-        return Raft(self.me, self.voters, stored, self.log_end, host.random, config.timing(), self.nodes.endpoints)
-
-    def log_end(self) -> LogEnd:
-        """The epoch of the last entry, and the log end offset."""
-        epoch = self.snapshot.epoch if self.snapshot is not None else 0
-        return LogEnd(max(self.log.leader_epochs.latest, epoch), self.log.end_offset)
 
     # --- state -------------------------------------------------------------------------------------------------------
-
-    @property
-    def epoch(self) -> int:
-        """The newest leader epoch that this replica knows; 0 before the first."""
-        return self.raft.epoch
-
-    @property
-    def leader_id(self) -> int:
-        """The leader's id, or -1."""
-        return -1 if self.raft.role is Role.RESIGNED else self.raft.leader_id
-
-    @property
-    def leading(self) -> bool:
-        """Whether the state machine may append."""
-        return self._leading
-
-    @property
-    def leadership(self) -> Leadership:
-        """The current epoch, its leader and the leader's endpoints."""
-        return Leadership(self.raft.epoch, self.raft.leader_id, self.raft.leader_endpoints)
-
-    @property
-    def end_offset(self) -> int:
-        """The offset that the next entry gets."""
-        return self.log.end_offset
-
-    @property
-    def high_watermark(self) -> int:
-        """Everything below is committed."""
-        return self.raft.high_watermark
-
-    @property
-    def voters(self) -> VoterSet:
-        """The latest voter set, committed or not."""
-        return self.history.latest
 
     # --- start -------------------------------------------------------------------------------------------------------
 
@@ -214,47 +126,10 @@ class QuorumDriver:
                 return Refusal(ErrorCode.KAFKA_STORAGE_ERROR, str(error))
         return self._append(data_batch(values, 0, self.epoch, self.host.clock.wall_ms()), len(values))
 
-    def append_control(self, records: Sequence[tuple[ControlType, Any]]) -> int | Refusal:
-        """Append control records as leader. A new voter set takes effect at once."""
-        batch = control_batch(records, 0, self.epoch, self.host.clock.wall_ms())
-        outcome = self._append(batch, len(records))
-        if isinstance(outcome, int):
-            self._note(Entry(outcome - 1, self.epoch, 0, (), records))
-        return outcome
-
-    def resign(self) -> None:
-        """Let another voter lead, at once."""
-        self.raft.resign(self._now_ms())
-        self.settle()
-
     def retire(self) -> None:
         """Before shutdown: resign, and from now on only respond to requests."""
         self.resign()
         self.retired = True
-
-    def halt_diverged(self, leader_id: int) -> None:
-        """The leader lacks metadata that is committed here. Following it would erase topics, so the node stops."""
-        self._halt(
-            f"the leader of the metadata quorum, node {leader_id}, does not have the metadata that node {self.me.id} "
-            f"has committed up to offset {self.committed.offset}: a majority of the controllers probably started with "
-            f"empty or outdated disks. Nothing was removed from {self._directory}. To recover, stop all nodes. Mount "
-            "the missing disks, or move aside the data directories of the controllers that started anew. Then start "
-            "the nodes that have the metadata to keep, and the others after them (docs/cluster.md, Lost disks)"
-        )
-
-    def halt_claimed(self, cluster_id: str) -> None:
-        """Another cluster counts this self-formatted node as its member: it stops, and does not start again."""
-        try:
-            self.host.files.write_file(f"{self._directory}/{self_formatted.FILE}", f"{cluster_id}\n".encode())
-        except OSError as error:
-            log.error("%s cannot be written: %s", self._directory, error)
-        self._halt(self_formatted.claimed_message(self._directory, self.me.id, cluster_id))
-
-    def _halt(self, why: str) -> None:
-        if not self.forgetful:
-            self.forgetful = self.retired = True
-            self._leading = False
-            self.host.fail(why)
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
@@ -285,7 +160,6 @@ class QuorumDriver:
         log.info("snapshot %s written", id.file)
 
     def install_snapshot(self, id: SnapshotId, content: bytes) -> None:
-        """Replace the log with the leader's snapshot, which is already on disk. Raises OSError, CorruptData."""
         renew = self.host.renew
         if renew is None:
             raise InvariantBroken("this node cannot recreate its metadata log")
@@ -347,7 +221,6 @@ class QuorumDriver:
     # --- the Raft state machine's output -----------------------------------------------------------------------------
 
     def settle(self) -> None:
-        """Execute the Raft state machine's pending actions. If a vote cannot be stored, the node exits."""
         if self.forgetful:
             return
         try:
@@ -364,7 +237,7 @@ class QuorumDriver:
         self._set_alarm()
 
     def _carry_out(self, ready: Ready) -> None:
-        """The order matters: see `Raft`'s module."""
+        """In the order that `moldau.core.quorum.raft` requires."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
             self.host.files.write_file(f"{self._directory}/{election.FILE}", election.encode(ready.election))
@@ -483,54 +356,7 @@ class QuorumDriver:
                 log.error("%s", error)
                 self._cannot_lead()
 
-    def _append(self, batch: bytes, count: int) -> int | Refusal:
-        outcome = self.log.append(batch, self.epoch, internal=True)
-        if isinstance(outcome, Refusal):
-            return outcome
-        if not isinstance(outcome, int):
-            raise InvariantBroken("the metadata log treated a batch as a producer's duplicate")
-        self._snapshots_taken.appended_bytes += len(batch)
-        now_ms = self._now_ms()
-        self.appended.add(count, now_ms)
-        self._uncommitted.append((self.log.end_offset, count, now_ms))
-        return self.log.end_offset
-
     # --- following ---------------------------------------------------------------------------------------------------
-
-    def take_over(self, records: bytes) -> None:
-        """Append fetched batches. Raises CorruptData if they do not continue this log."""
-        for view in read_batches(records, cut_tail=True):
-            if view.next_offset <= self.log.end_offset:
-                continue
-            if view.base_offset != self.log.end_offset:
-                raise CorruptData(f"the leader sent offset {view.base_offset}, the log ends at {self.log.end_offset}")
-            batch = bytes(view.data())
-            entries = list(read_entries(batch))
-            outcome = self.log.append(bytes(_OFFSET_BYTES) + batch[_OFFSET_BYTES:], view.epoch, internal=True)
-            if not isinstance(outcome, int):
-                raise CorruptData(f"the metadata log rejects offset {view.base_offset}: {outcome}")
-            self._snapshots_taken.appended_bytes += len(batch)
-            for entry in entries:
-                self._note(entry)
-
-    def committed_by_leader(self, high_watermark: int) -> None:
-        """Adopt the leader's high watermark, as far as this log is synced."""
-        self._leader_watermark = max(self._leader_watermark, high_watermark)
-        self.raft.follow_watermark(min(self._leader_watermark, self.log.synced_offset))
-
-    def truncated(self) -> None:
-        """Drop the voter sets that were in the truncated part of the log."""
-        self.history.truncate_to(self.log.end_offset)
-        self._count_voters()
-
-    def _count_voters(self) -> None:
-        stands = self.history.names(self.me, self.high_watermark)
-        self.raft.count_voters(self.voters, self._now_ms(), stands=stands)
-
-    def _note(self, entry: Entry) -> None:
-        if _note_voters(self.history, entry, entry.last_offset):
-            self._count_voters()
-            log.info("the voters of the metadata quorum are %s", ", ".join(map(str, self.voters.ids)))
 
     # --- other nodes -------------------------------------------------------------------------------------------------
 
@@ -539,20 +365,6 @@ class QuorumDriver:
         listener = listener or self.nodes.listener
         change = self.membership.kinds.get(type(request))
         return self._answers.answer(request, version, listener) if change is None else change(request, listener)
-
-    def leads(self, epoch: int) -> ErrorCode:
-        """The error for a request that takes this replica for the leader of `epoch`; NONE if it is."""
-        if epoch < self.epoch:
-            return ErrorCode.FENCED_LEADER_EPOCH
-        if epoch > self.epoch:
-            return ErrorCode.UNKNOWN_LEADER_EPOCH
-        return ErrorCode.NONE if self.raft.role is Role.LEADER else ErrorCode.NOT_LEADER_OR_FOLLOWER
-
-    def address_of(self, endpoints: Sequence[VoterEndpoint]) -> Address | None:
-        """Where to reach a controller from here."""
-        name = self.nodes.listener
-        same = [endpoint for endpoint in endpoints if endpoint.name == name]
-        return next((Address(each.host, each.port, name) for each in same or endpoints), None)
 
     def _send(self, sending: Sending) -> None:
         address = self.address_of(sending.to.endpoints)
@@ -586,9 +398,6 @@ class QuorumDriver:
         self.settle()
 
     # --- time --------------------------------------------------------------------------------------------------------
-
-    def _now_ms(self) -> int:
-        return self.host.clock.monotonic_ms()
 
     def _set_alarm(self) -> None:
         raft = self.raft
@@ -642,7 +451,7 @@ class QuorumDriver:
                 self.committed.scan(batch)
                 if RecordBatch(batch).is_control:
                     for entry in read_entries(batch):
-                        _note_voters(self.history, entry, entry.last_offset)
+                        record_voters(self.history, entry, entry.last_offset)
         except (CorruptData, OSError) as error:
             raise StorageError(f"{self._directory}: {error}") from error
         return size
@@ -656,7 +465,7 @@ class QuorumDriver:
         """Read the voters from a snapshot's first batch."""
         header = next(_entries_of(id, content), None)
         if header is not None:
-            _note_voters(self.history, header, id.offset - 1)
+            record_voters(self.history, header, id.offset - 1)
 
     def _stored_snapshot(self, id: SnapshotId) -> Iterator[Entry]:
         try:
@@ -708,23 +517,3 @@ def _entries_of(id: SnapshotId, content: bytes) -> Iterator[Entry]:
     """A snapshot's entries, each with the snapshot's offset and epoch."""
     for entry in snapshot.decode(content, id.file):
         yield entry._replace(last_offset=id.offset - 1, epoch=id.epoch)
-
-
-def _note_voters(history: VoterHistory, entry: Entry, offset: int) -> bool:
-    """Add the entry's voter set to the history; False if it has none."""
-    if not entry.control:
-        return False
-    voters = before = history.latest
-    for kind, record in entry.control:
-        if kind is ControlType.KRAFT_VERSION and isinstance(record, KRaftVersionRecord):
-            voters = voters._replace(kraft_version=record.kraft_version)
-        elif kind is ControlType.KRAFT_VOTERS and isinstance(record, VotersRecord):
-            voters = from_record(record)
-    if voters is before:
-        return False
-    history.add(offset, voters)
-    return True
-
-
-def _always() -> bool:
-    return True

@@ -9,24 +9,22 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.net.links import Address, LinkFailure
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
+from moldau.core.protocol.messages.fetch import PartitionData
+from moldau.core.protocol.messages.fetch_snapshot import PartitionSnapshot
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
 from moldau.core.protocol.messages.update_raft_voter import UpdateRaftVoterResponse
 from moldau.core.quorum import wire
+from moldau.core.quorum.committed import Anchor
 from moldau.core.quorum.raft import Role
+from moldau.core.quorum.replica import QuorumReplica
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import LOGGED_VOTERS, Voter
-
-if TYPE_CHECKING:
-    from moldau.core.protocol.messages.fetch import PartitionData
-    from moldau.core.protocol.messages.fetch_snapshot import PartitionSnapshot
-    from moldau.core.quorum.committed import Anchor
-    from moldau.core.quorum.driver import QuorumDriver
 
 log = logging.getLogger("moldau.quorum")
 
@@ -53,8 +51,8 @@ class _Snapshot:
 class Fetcher:
     """Call `poll` whenever something may have changed."""
 
-    def __init__(self, driver: QuorumDriver) -> None:
-        self._driver = driver
+    def __init__(self, quorum: QuorumReplica) -> None:
+        self._quorum = quorum
         self._round = 0  # rises with each role change; responses of older rounds are ignored
         self._busy = False  # a request is in flight, a snapshot is being written, or a backoff runs
         self._failures = 0  # in a row
@@ -79,102 +77,102 @@ class Fetcher:
         """Back off after a failed write: the disk may be full, and the leader would resend at once."""
         if not self._busy:
             self._busy = True
-            self._driver.host.after(self._driver.config.fetch_timeout_ms // 2, partial(self._try_again, self._round))
+            self._quorum.host.after(self._quorum.config.fetch_timeout_ms // 2, partial(self._try_again, self._round))
 
     def go_on(self) -> None:
         """Send the next request, if one is due."""
-        driver = self._driver
-        links = driver.host.links
-        if self._busy or links is None or driver.retired or driver.raft.role not in (Role.FOLLOWER, Role.UNATTACHED):
+        quorum = self._quorum
+        links = quorum.host.links
+        if self._busy or links is None or quorum.retired or quorum.raft.role not in (Role.FOLLOWER, Role.UNATTACHED):
             return
-        if driver.log.offline or driver.log.synced_offset < driver.log.end_offset:
+        if quorum.log.offline or quorum.log.synced_offset < quorum.log.end_offset:
             return  # `on_synced` comes back here
         address = self._address()
         if address is None:
             return
         self._busy = True
-        request, timeout_ms = self._request(), driver.config.request_timeout_ms + MAX_WAIT_MS
+        request, timeout_ms = self._request(), quorum.config.request_timeout_ms + MAX_WAIT_MS
         links.send(address, request, partial(self._answered, self._round, address), timeout_ms, "metadata")
 
     def _address(self) -> Address | None:
         """The leader's address; if it is unknown or failing, the other voters and bootstrap servers in turn."""
-        driver = self._driver
-        leader = driver.address_of(driver.raft.leader_endpoints)
+        quorum = self._quorum
+        leader = quorum.address_of(quorum.raft.leader_endpoints)
         if leader is not None and self._failures % 2 == 0:
             return leader
-        voters = [driver.address_of(voter.endpoints) for voter in driver.voters.voters if voter.key != driver.me]
-        others = [each for each in dict.fromkeys([*voters, *driver.nodes.bootstrap]) if each not in (None, leader)]
+        voters = [quorum.address_of(voter.endpoints) for voter in quorum.voters.voters if voter.key != quorum.me]
+        others = [each for each in dict.fromkeys([*voters, *quorum.nodes.bootstrap]) if each not in (None, leader)]
         return others[self._failures // 2 % len(others)] if others else leader
 
     def _request(self) -> Any:
-        driver = self._driver
-        epoch, config, name = driver.epoch, driver.config, driver.nodes.cluster_id
+        quorum = self._quorum
+        epoch, config, name = quorum.epoch, quorum.config, quorum.nodes.cluster_id
         if self._snapshot is not None:
             id, position = self._snapshot.id, len(self._snapshot.content)
-            return wire.fetching_snapshot(name, driver.me, epoch, id, position, config.fetch_snapshot_max_bytes)
+            return wire.fetching_snapshot(name, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes)
         self._anchor = None if self._verified else self._last_committed()
         if self._anchor is not None:
             # Without a replica id, so that the leader does not take this offset for the end of this log.
-            anonymous, before = driver.me._replace(id=-1), self._anchor.before
+            anonymous, before = quorum.me._replace(id=-1), self._anchor.before
             return wire.fetching(name, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
         self._verified = True
-        now_ms = driver.host.clock.monotonic_ms()
-        if driver.raft.role is Role.FOLLOWER and driver.nodes.endpoints and now_ms >= self._update_due_ms:
+        now_ms = quorum.host.clock.monotonic_ms()
+        if quorum.raft.role is Role.FOLLOWER and quorum.nodes.endpoints and now_ms >= self._update_due_ms:
             self._update_due_ms = now_ms + config.fetch_timeout_ms
-            news = self._news(Voter(driver.me, driver.nodes.endpoints))
+            news = self._news(Voter(quorum.me, quorum.nodes.endpoints))
             if news is not None:
                 return news
         return wire.fetching(
             name,
-            driver.me,
+            quorum.me,
             epoch,
-            driver.log_end(),
-            driver.log.start_offset,
-            driver.high_watermark,
+            quorum.log_end(),
+            quorum.log.start_offset,
+            quorum.high_watermark,
             max_wait_ms=MAX_WAIT_MS,
             max_bytes=config.fetch_max_bytes,
         )
 
     def _last_committed(self) -> Anchor | None:
         try:
-            return self._driver.committed.anchor()
+            return self._quorum.committed.anchor()
         except (CorruptData, OSError) as error:
             log.error("the metadata log cannot be read: %s", error)
             return None
 
     def _news(self, mine: Voter) -> Any | None:
         """The UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, if any."""
-        driver = self._driver
-        voters, name = driver.voters, driver.nodes.cluster_id
+        quorum = self._quorum
+        voters, name = quorum.voters, quorum.nodes.cluster_id
         known = voters.find(mine.key.id)
         is_logged = voters.kraft_version >= LOGGED_VOTERS
-        if driver.raft.votes:
+        if quorum.raft.votes:
             is_known = known == mine if is_logged else self._introduced
-            return None if is_known else wire.updating(name, driver.epoch, mine)
-        if not is_logged or not driver.config.auto_join:
+            return None if is_known else wire.updating(name, quorum.epoch, mine)
+        if not is_logged or not quorum.config.auto_join:
             return None
-        if not driver.may_join():
+        if not quorum.may_join():
             self._update_due_ms = 0  # check again before the next fetch
             return None
         if known is not None:  # an earlier directory of this node
             return RemoveRaftVoterRequest(name, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
-        return AddRaftVoterRequest(name, driver.config.request_timeout_ms, *mine.key, listeners, False)
+        return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
 
     def _answered(self, round: int, address: Address, answer: Any) -> None:
         if round != self._round:
             return
-        driver = self._driver
-        now_ms = driver.host.clock.monotonic_ms()
+        quorum = self._quorum
+        now_ms = quorum.host.clock.monotonic_ms()
         if isinstance(answer, LinkFailure) or not self._take(answer, address, now_ms):
-            if answer is LinkFailure.REFUSED and address == driver.address_of(driver.raft.leader_endpoints):
-                driver.raft.leader_gone(now_ms)
+            if answer is LinkFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
+                quorum.raft.leader_gone(now_ms)
             self._failures += 1
-            driver.host.after(max(RETRY_MS, driver.config.retry_backoff_ms), partial(self._try_again, round))
+            quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
         elif round == self._round:
             self._failures = 0
             self._busy = self._snapshot is not None and self._snapshot.is_whole  # it is being written
-        driver.settle()
+        quorum.settle()
 
     def _try_again(self, round: int) -> None:
         if round == self._round:
@@ -183,8 +181,8 @@ class Fetcher:
 
     def _take(self, answer: Any, address: Address, now_ms: int) -> bool:
         """Process a response; False means back off."""
-        driver = self._driver
-        raft = driver.raft
+        quorum = self._quorum
+        raft = quorum.raft
         if isinstance(answer, AddRaftVoterResponse | RemoveRaftVoterResponse):
             if answer.error_code:
                 log.info("not a voter yet: %s", answer.error_message or ErrorCode(answer.error_code).name)
@@ -194,18 +192,18 @@ class Fetcher:
             if answer.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
                 self._update_due_ms = now_ms + RETRY_MS
             return True
-        leads = None if answer.error_code else wire.leadership_of(answer, driver.nodes.listener)
+        leads = None if answer.error_code else wire.leadership_of(answer, quorum.nodes.listener)
         if leads is None:
             if not self._failures:
                 code = ErrorCode(answer.error_code)
                 log.warning("%s:%d rejects metadata fetches: %s", address.host, address.port, code.name)
             return False
         if not raft.learn(*leads, now_ms):
-            if driver.committed.offset:  # only voters that forgot an epoch can give it a second leader
-                driver.halt_diverged(leads.leader_id)
+            if quorum.committed.offset:  # only voters that forgot an epoch can give it a second leader
+                quorum.halt_diverged(leads.leader_id)
             return False
         partition = wire.partition_of(answer)
-        if leads.epoch != driver.epoch or raft.role is not Role.FOLLOWER:
+        if leads.epoch != quorum.epoch or raft.role is not Role.FOLLOWER:
             return False
         try:
             if hasattr(partition, "unaligned_records"):
@@ -233,37 +231,37 @@ class Fetcher:
         elif theirs is None and partition.diverging_epoch.epoch < 0:
             raise CorruptData(f"the response lacks offset {anchor.before.offset}, which is committed")
         else:
-            self._driver.halt_diverged(self._driver.leader_id)
+            self._quorum.halt_diverged(self._quorum.leader_id)
 
     def _take_records(self, partition: PartitionData) -> None:
-        driver = self._driver
+        quorum = self._quorum
         diverging, snapshot = partition.diverging_epoch, partition.snapshot_id
         if diverging.epoch >= 0:
             self._cut(diverging.epoch, diverging.end_offset)
         elif snapshot.epoch >= 0 and snapshot.end_offset >= 0:
-            if snapshot.end_offset < driver.committed.offset:
-                driver.halt_diverged(driver.leader_id)
+            if snapshot.end_offset < quorum.committed.offset:
+                quorum.halt_diverged(quorum.leader_id)
             else:
                 self._snapshot = _Snapshot(SnapshotId(snapshot.end_offset, snapshot.epoch))
         else:
             if partition.records:
-                driver.take_over(bytes(partition.records))
-            driver.committed_by_leader(partition.high_watermark)
+                quorum.take_over(bytes(partition.records))
+            quorum.committed_by_leader(partition.high_watermark)
 
     def _cut(self, epoch: int, end_offset: int) -> None:
         """Truncate to where this log diverges from the leader's, in which `epoch` ends at `end_offset`."""
-        driver = self._driver
-        own = driver.log
+        quorum = self._quorum
+        own = quorum.log
         known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
-        if epoch > driver.log_end().epoch:  # a leader whose log is only a snapshot can name no older epoch
+        if epoch > quorum.log_end().epoch:  # a leader whose log is only a snapshot can name no older epoch
             known, end = epoch, own.end_offset
         at = min(end, end_offset) if known == epoch or end < 0 else end
-        if at < driver.committed.offset:
-            driver.halt_diverged(driver.leader_id)
+        if at < quorum.committed.offset:
+            quorum.halt_diverged(quorum.leader_id)
         elif at < own.end_offset:
             log.info("truncating the metadata log from offset %d to %d, to match the leader", own.end_offset, at)
             own.truncate_to(at)
-            driver.truncated()
+            quorum.truncated()
 
     # --- FetchSnapshot, when the leader's log no longer has the missing offsets --------------------------------------
 
@@ -279,7 +277,7 @@ class Fetcher:
         asked.size = piece.size
         if asked.is_whole:
             whole = bytes(asked.content)
-            self._driver.host.worker.submit(
+            self._quorum.host.worker.submit(
                 partial(self._store, id, whole), partial(self._written, self._round, id, whole)
             )
 
@@ -287,7 +285,7 @@ class Fetcher:
         """Runs on the worker. Raises OSError, or CorruptData for a snapshot that would break the next start."""
         for _ in read_batches(content):
             pass  # reading verifies the checksums
-        self._driver.snapshots.write(id, content)
+        self._quorum.snapshots.write(id, content)
 
     def _written(self, round: int, id: SnapshotId, content: bytes, _none: None, error: BaseException | None) -> None:
         if round != self._round:
@@ -297,8 +295,8 @@ class Fetcher:
         try:
             if error is not None:
                 raise error
-            self._driver.install_snapshot(id, content)
+            self._quorum.install_snapshot(id, content)
         except (CorruptData, OSError) as problem:
             log.error("the leader's snapshot %s cannot be installed: %s", id.file, problem)
             self.wait_for_disk()
-        self._driver.settle()
+        self._quorum.settle()

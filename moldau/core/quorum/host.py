@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files
 from moldau.core.base.workers import Worker
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.net.links import Address, Links
 from moldau.core.quorum.entries import Entry
 from moldau.core.quorum.voters import Voter, VoterEndpoint
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import PartitionLog
 
 log = logging.getLogger("moldau.quorum")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
@@ -21,10 +21,8 @@ from moldau.core.protocol.stored.raft import KRaftVersionRecord
 from moldau.core.quorum import wire
 from moldau.core.quorum.entries import ControlType
 from moldau.core.quorum.raft import NEVER_MS, Role
+from moldau.core.quorum.replica import QuorumReplica
 from moldau.core.quorum.voters import LOGGED_VOTERS, ReplicaKey, Voter, VoterSet, to_record
-
-if TYPE_CHECKING:
-    from moldau.core.quorum.driver import QuorumDriver
 
 FEATURE = "kraft.version"
 UNNAMED = bytes(16)
@@ -45,8 +43,8 @@ class _Change(NamedTuple):
 
 
 class Membership:
-    def __init__(self, driver: QuorumDriver) -> None:
-        self._driver = driver
+    def __init__(self, quorum: QuorumReplica) -> None:
+        self._quorum = quorum
         self._change: _Change | None = None
         self._updates: VoterSet | None = None  # the static voters with their UpdateRaftVoter data
         self.kinds: dict[type[Any], Callable[[Any, str], Any]] = {
@@ -59,44 +57,44 @@ class Membership:
 
     def _add(self, request: AddRaftVoterRequest, _listener: str) -> Any:
         response = AddRaftVoterResponse
-        driver = self._driver
+        quorum = self._quorum
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         endpoints = wire.endpoints_of(request.listeners)
         refusal = self._refusal(request.cluster_id)
         if refusal is None and (key.id < 0 or key.directory_id == UNNAMED):
             refusal = Refusal(ErrorCode.INVALID_REQUEST, "Add voter request didn't include a valid voter")
-        if refusal is None and all(endpoint.name != driver.nodes.listener for endpoint in endpoints):
-            text = f"Add voter request didn't include the endpoint for the default listener {driver.nodes.listener}"
+        if refusal is None and all(endpoint.name != quorum.nodes.listener for endpoint in endpoints):
+            text = f"Add voter request didn't include the endpoint for the default listener {quorum.nodes.listener}"
             refusal = Refusal(ErrorCode.INVALID_REQUEST, text)
-        if refusal is None and key.id in driver.voters.ids:
-            text = f"The voter id for {key} is already part of the set of voters {driver.voters}."
+        if refusal is None and key.id in quorum.voters.ids:
+            text = f"The voter id for {key} is already part of the set of voters {quorum.voters}."
             refusal = Refusal(ErrorCode.DUPLICATE_VOTER, text)
-        address = driver.address_of(endpoints)
-        if refusal is not None or address is None or driver.host.links is None:
+        address = quorum.address_of(endpoints)
+        if refusal is not None or address is None or quorum.host.links is None:
             return _answer(response, refusal or Refusal(ErrorCode.REQUEST_TIMED_OUT))
         change = self._begin(response)
         voter = Voter(key, endpoints)
         then = partial(self._asked_versions, change, voter, request.ack_when_committed)
-        timeout_ms = driver.config.request_timeout_ms
-        driver.host.links.send(address, ApiVersionsRequest("moldau", "1"), then, timeout_ms, "votes")
+        timeout_ms = quorum.config.request_timeout_ms
+        quorum.host.links.send(address, ApiVersionsRequest("moldau", "1"), then, timeout_ms, "votes")
         return change.answer
 
     def _asked_versions(self, change: _Change, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
         """Continue with the new voter's ApiVersions response, which has its kraft.version range."""
         if self._change is not change:
             return
-        driver = self._driver
+        quorum = self._quorum
         known = None
         if not isinstance(answer, LinkFailure) and not answer.error_code:
             known = next((each for each in answer.supported_features if each.name == FEATURE), None)
-        progress = driver.raft.progress
+        progress = quorum.raft.progress
         replica = progress.replica(voter.key) if progress is not None else None
-        now_ms = driver.host.clock.monotonic_ms()
+        now_ms = quorum.host.clock.monotonic_ms()
         if isinstance(answer, LinkFailure) or answer.error_code:
             why = answer.value if isinstance(answer, LinkFailure) else ErrorCode(answer.error_code).name
             text = f"Aborted add voter operation since API_VERSIONS returned an error {why}"
             self._end(Refusal(ErrorCode.REQUEST_TIMED_OUT, text))
-        elif known is None or not known.min_version <= driver.voters.kraft_version <= known.max_version:
+        elif known is None or not known.min_version <= quorum.voters.kraft_version <= known.max_version:
             text = f"Aborted add voter operation for {voter.key.id} since it doesn't support the finalized {FEATURE}"
             self._end(Refusal(ErrorCode.INVALID_REQUEST, text))
         elif replica is None or replica.caught_up_ms < 0 or now_ms - replica.fetched_ms >= CAUGHT_UP_MS:
@@ -104,14 +102,14 @@ class Membership:
             self._end(Refusal(ErrorCode.REQUEST_TIMED_OUT, text))
         else:
             voter = voter._replace(kraft_versions=(known.min_version, known.max_version))
-            self._write(change, driver.voters.with_voter(voter))
+            self._write(change, quorum.voters.with_voter(voter))
             if not acknowledged_late:
                 change.answer.complete(AddRaftVoterResponse(error_message=None))
 
     # --- RemoveRaftVoter ---------------------------------------------------------------------------------------------
 
     def _remove(self, request: RemoveRaftVoterRequest, _listener: str) -> Any:
-        voters = self._driver.voters
+        voters = self._quorum.voters
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         refusal = self._refusal(request.cluster_id)
         if refusal is None and (key.id < 0 or key.directory_id == UNNAMED):
@@ -129,8 +127,8 @@ class Membership:
     # --- UpdateRaftVoter ---------------------------------------------------------------------------------------------
 
     def _update(self, request: UpdateRaftVoterRequest, listener: str) -> UpdateRaftVoterResponse:
-        driver = self._driver
-        code = driver.leads(request.current_leader_epoch)
+        quorum = self._quorum
+        code = quorum.leads(request.current_leader_epoch)
         if self._is_foreign(request.cluster_id):
             code = ErrorCode.INCONSISTENT_CLUSTER_ID
         feature = request.kraft_version_feature
@@ -140,41 +138,41 @@ class Membership:
         if code == ErrorCode.NONE:
             code = self._take_update(voter)
         if code == ErrorCode.NONE:
-            driver.raft.replica_heard(key, driver.host.clock.monotonic_ms())
-            driver.settle()
-        return wire.updated(code, driver.leadership.as_told_to(key.id), listener)
+            quorum.raft.replica_heard(key, quorum.host.clock.monotonic_ms())
+            quorum.settle()
+        return wire.updated(code, quorum.leadership.as_told_to(key.id), listener)
 
     def _take_update(self, voter: Voter) -> ErrorCode:
-        driver = self._driver
-        voters = driver.voters
+        quorum = self._quorum
+        voters = quorum.voters
         if self._is_busy():
             return ErrorCode.REQUEST_TIMED_OUT
         if not voters.includes(voter.key):
             return ErrorCode.VOTER_NOT_FOUND
-        if all(endpoint.name != driver.nodes.listener for endpoint in voter.endpoints):
+        if all(endpoint.name != quorum.nodes.listener for endpoint in voter.endpoints):
             return ErrorCode.LISTENER_NOT_FOUND
         if not voter.kraft_versions[0] <= voters.kraft_version <= voter.kraft_versions[1]:
             return ErrorCode.UNSUPPORTED_VERSION
         if voters.kraft_version < LOGGED_VOTERS:
             self._updates = self._known_voters().with_voter(voter)
         elif voters.find(voter.key.id) != voter:
-            outcome = driver.append_control([(ControlType.KRAFT_VOTERS, to_record(voters.with_voter(voter)))])
+            outcome = quorum.append_control([(ControlType.KRAFT_VOTERS, to_record(voters.with_voter(voter)))])
             if isinstance(outcome, Refusal):
                 return ErrorCode.REQUEST_TIMED_OUT
         return ErrorCode.NONE
 
     def _known_voters(self) -> VoterSet:
         """The static voters, completed from their UpdateRaftVoter requests."""
-        driver = self._driver
-        return self._updates or driver.voters.with_voter(Voter(driver.me, driver.nodes.endpoints))
+        quorum = self._quorum
+        return self._updates or quorum.voters.with_voter(Voter(quorum.me, quorum.nodes.endpoints))
 
     def upgrade(self, level: int, *, validate_only: bool = False) -> Refusal | None:
         """Raise kraft.version. From level 1 on, the log records the voters with their directory ids."""
-        driver = self._driver
-        current = driver.voters.kraft_version
+        quorum = self._quorum
+        current = quorum.voters.kraft_version
         if level == current:
             return None
-        if driver.raft.role is not Role.LEADER:
+        if quorum.raft.role is not Role.LEADER:
             return Refusal(ErrorCode.NOT_CONTROLLER)
         if level < current:
             text = (
@@ -193,7 +191,7 @@ class Membership:
             return Refusal(ErrorCode.REQUEST_TIMED_OUT, "another change of the voters is in progress")
         if validate_only:
             return None
-        outcome = driver.append_control(
+        outcome = quorum.append_control(
             [
                 (ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=level)),
                 (ControlType.KRAFT_VOTERS, to_record(known)),
@@ -204,19 +202,19 @@ class Membership:
     # --- one change at a time ----------------------------------------------------------------------------------------
 
     def _is_foreign(self, cluster_id: str | None) -> bool:
-        own = self._driver.nodes.cluster_id
+        own = self._quorum.nodes.cluster_id
         return bool(own) and cluster_id not in (None, own)
 
     def _refusal(self, cluster_id: str | None) -> Refusal | None:
         """Why no voter can be added or removed now."""
-        driver = self._driver
+        quorum = self._quorum
         if self._is_foreign(cluster_id):
-            text = f'The given id "{cluster_id}" doesn\'t match the cluster id "{driver.nodes.cluster_id}"'
+            text = f'The given id "{cluster_id}" doesn\'t match the cluster id "{quorum.nodes.cluster_id}"'
             return Refusal(ErrorCode.INCONSISTENT_CLUSTER_ID, text)
-        if driver.raft.role is not Role.LEADER:
+        if quorum.raft.role is not Role.LEADER:
             return Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
-        if driver.voters.kraft_version < LOGGED_VOTERS:
-            level = driver.voters.kraft_version
+        if quorum.voters.kraft_version < LOGGED_VOTERS:
+            level = quorum.voters.kraft_version
             text = f"Cluster doesn't support changing voters because the {FEATURE} feature is {level}"
             return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
         if self._is_busy():
@@ -226,19 +224,19 @@ class Membership:
 
     def _is_busy(self) -> bool:
         """Whether a change may be in progress. An earlier leader's may be until this epoch is committed."""
-        driver = self._driver
-        progress = driver.raft.progress
+        quorum = self._quorum
+        progress = quorum.raft.progress
         committed = progress.high_watermark if progress is not None else None
-        return self._change is not None or committed is None or driver.history.offset >= committed
+        return self._change is not None or committed is None or quorum.history.offset >= committed
 
     def _begin(self, response: type[Any]) -> _Change:
-        driver = self._driver
-        deadline_ms = driver.host.clock.monotonic_ms() + driver.config.request_timeout_ms
+        quorum = self._quorum
+        deadline_ms = quorum.host.clock.monotonic_ms() + quorum.config.request_timeout_ms
         self._change = _Change(Pending(), response, deadline_ms)
         return self._change
 
     def _write(self, change: _Change, voters: VoterSet) -> None:
-        outcome = self._driver.append_control([(ControlType.KRAFT_VOTERS, to_record(voters))])
+        outcome = self._quorum.append_control([(ControlType.KRAFT_VOTERS, to_record(voters))])
         if isinstance(outcome, Refusal):
             self._end(outcome)
         else:
@@ -251,11 +249,11 @@ class Membership:
 
     def committed(self) -> None:
         """The high watermark moved. A leader whose own removal is committed resigns."""
-        driver = self._driver
-        if self._change is not None and 0 <= self._change.end <= driver.high_watermark:
+        quorum = self._quorum
+        if self._change is not None and 0 <= self._change.end <= quorum.high_watermark:
             self._end(None)
-        if not driver.raft.votes and driver.history.offset < driver.high_watermark:
-            driver.resign()
+        if not quorum.raft.votes and quorum.history.offset < quorum.high_watermark:
+            quorum.resign()
 
     def failed(self, end_offset: int) -> None:
         """Records from `end_offset` on could not be written, and their offsets will be reused."""

@@ -24,7 +24,7 @@ from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
 
 TOPIC = "__cluster_metadata"
 # Kafka's fixed id of the metadata topic.
-TOPIC_ID = bytes(15) + b"\x01"
+METADATA_TOPIC_ID = bytes(15) + b"\x01"
 
 FETCH_BY_ID_SINCE = 13
 FETCH_NAMES_LEADER_SINCE = 17
@@ -107,7 +107,7 @@ def fetching(
     return fetch.FetchRequest(
         cluster_id=cluster_id,
         replica_state=fetch.ReplicaState(me.id),
-        topics=[fetch.FetchTopic(TOPIC, TOPIC_ID, [partition])],
+        topics=[fetch.FetchTopic(TOPIC, METADATA_TOPIC_ID, [partition])],
         **limits,
     )
 
@@ -144,7 +144,7 @@ def partition_of(message: Any) -> Any:
     topic = topics[0]
     partition = topic.partitions[0]
     name, index = _NAMES.get(type(topic), _USUAL_NAMES)
-    known = getattr(topic, name) == TOPIC or (name == "topic" and topic.topic_id == TOPIC_ID)
+    known = getattr(topic, name) == TOPIC or (name == "topic" and topic.topic_id == METADATA_TOPIC_ID)
     return partition if known and getattr(partition, index) == 0 else None
 
 
@@ -203,7 +203,7 @@ def ended(code: ErrorCode, leads: Leadership, listener: str, version: int) -> en
 
 def fetched(partition: fetch.PartitionData, leads: Leadership, listener: str, version: int) -> fetch.FetchResponse:
     partition.current_leader = fetch.LeaderIdAndEpoch(leads.leader_id, leads.epoch)
-    topic = fetch.FetchableTopicResponse(TOPIC, TOPIC_ID, [partition])
+    topic = fetch.FetchableTopicResponse(TOPIC, METADATA_TOPIC_ID, [partition])
     nodes = _nodes(fetch, leads, listener, version >= FETCH_NAMES_LEADER_SINCE)
     return fetch.FetchResponse(responses=[topic], node_endpoints=nodes)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.net.links import ControllerChannel, LinkFailure
@@ -16,9 +15,7 @@ from moldau.core.protocol.messages.alter_partition import (
     BrokerState,
 )
 from moldau.core.replication.insync import Change, Verdict
-
-if TYPE_CHECKING:
-    from moldau.core.replication.partition import Partition
+from moldau.core.replication.partition import Partition
 
 log = logging.getLogger("moldau.replication")
 

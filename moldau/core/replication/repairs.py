@@ -16,18 +16,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from moldau.core.log.damage import Damage, Kind
+from moldau.core.log.directories import LogDirectories
+from moldau.core.log.directory import LogDirectory
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.directories import directory_of
 from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
+from moldau.core.replication.follower import Follower
 from moldau.core.replication.insync import LOST_DIRECTORY
-
-if TYPE_CHECKING:
-    from moldau.core.log.directory import LogDirectory
-    from moldau.core.replication.partition import Partition
-    from moldau.core.replication.replicas import Replicas
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.peers import Peers
 
 log = logging.getLogger("moldau.replication")
 
@@ -40,9 +39,19 @@ Key = tuple[bytes, int]  # topic id, partition
 class Repairs:
     """The repairs of one broker's replicas."""
 
-    def __init__(self, replicas: Replicas, replace: Callable[[Key], None]) -> None:
-        """`replace` sets a follower's files aside and gives it an empty log."""
-        self._replicas = replicas
+    def __init__(
+        self,
+        node_id: int,
+        directories: LogDirectories,
+        leader: Callable[[str, int], Partition | None],
+        follower: Callable[[Key], Follower | None],
+        replace: Callable[[Key], None],
+    ) -> None:
+        """`leader` and `follower` look up local replicas. `replace` swaps a follower's log for an empty one."""
+        self._node_id = node_id
+        self._directories = directories
+        self._leader = leader
+        self._follower = follower
         self._replace = replace
         self._due_ms = 0
         self._send_at_ms = 0
@@ -56,37 +65,35 @@ class Repairs:
         key = (partition_log.topic_id, partition_log.partition)
         if partition_log.damage is not None:
             return partition_log.damage.reason
-        if any(key in directory.damaged_copies for directory in self._replicas.directories.all):
+        if any(key in directory.damaged_copies for directory in self._directories.all):
             return "it is being copied from the leader again"
         return None
 
-    def tick(self, image: ClusterImage, now_ms: int) -> None:
+    def tick(self, image: ClusterImage, peers: Peers | None, now_ms: int) -> None:
         """Take the next step of every repair."""
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + CHECK_INTERVAL_MS
-        directories = self._replicas.directories
+        directories = self._directories
         keys = {(each.topic_id, each.partition) for each in directories.logs() if each.damage is not None}
         keys.update(self.lost, self._assigning, self._logged, *(each.damaged_copies for each in directories.online))
         for key in sorted(keys | self.handovers):
             self._step(image, key)
-        peers = self._replicas.peers
         if self._assigning and peers is not None and now_ms >= self._send_at_ms:
             self._send_at_ms = now_ms + RETRY_MS
             peers.assign_directories(self._assigning)
 
     def _step(self, image: ClusterImage, key: Key) -> None:
-        replicas = self._replicas
         topic, index = image.topics_by_id.get(key[0]), key[1]
-        if topic is None or index >= len(topic.partitions) or replicas.node_id not in topic.partitions[index].replicas:
+        if topic is None or index >= len(topic.partitions) or self._node_id not in topic.partitions[index].replicas:
             self._forget(key)
             return
         state = topic.partitions[index]
-        home = replicas.directories.home(topic.name, index)
+        home = self._directories.home(topic.name, index)
         if home is None or home.offline:
             return
         damage = self._damage_of(key, home.logs[topic.name, index])
-        assigned = directory_of(state, replicas.node_id)
+        assigned = directory_of(state, self._node_id)
         if key in self._assigning:
             if (self._assigning[key] == LOST_DIRECTORY) != (assigned == LOST_DIRECTORY):
                 return  # one change at a time, or a late request could undo the next step
@@ -97,8 +104,8 @@ class Repairs:
             if self._must_step_down(image, state, damage):
                 self._assign(key, LOST_DIRECTORY)
         elif key in self.handovers:
-            self._step_handover(key, replicas.get(topic.name, index), state)
-        elif replicas.node_id in state.isr and self._is_copying(key):
+            self._step_handover(key, self._leader(topic.name, index), state)
+        elif self._node_id in state.isr and self._is_copying(key):
             log.info("%s-%d is repaired and in sync; its damaged files are removed", topic.name, index)
             self._forget(key)
 
@@ -110,7 +117,7 @@ class Repairs:
             self._assign(key, LOST_DIRECTORY)  # the next step assigns it back, because there is no damage
 
     def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:
-        follower = self._replicas.followed.get(key)
+        follower = self._follower(key)
         if damage is None:
             if not self._is_copying(key) or (follower is not None and follower.has_committed):
                 self._assign(key, home.id)
@@ -118,13 +125,13 @@ class Repairs:
             # The other in-sync replicas failed before the controller got the request.
             if damage.kind is not Kind.TAIL and not self._is_copying(key):
                 self._assign(key, home.id)
-        elif follower is not None and self._replicas.node_id not in state.isr:
+        elif follower is not None and self._node_id not in state.isr:
             self._replace(key)
 
     def _must_step_down(self, image: ClusterImage, state: PartitionImage, damage: Damage) -> bool:
         if damage.kind is Kind.TAIL and len(state.replicas) > 1:
             return True
-        others = (image.brokers.get(id) for id in state.isr if id != self._replicas.node_id)
+        others = (image.brokers.get(id) for id in state.isr if id != self._node_id)
         return state.leader != NO_LEADER and any(broker is not None and broker.live for broker in others)
 
     def _damage_of(self, key: Key, partition_log: PartitionLog) -> Damage | None:
@@ -144,7 +151,7 @@ class Repairs:
         return damage
 
     def _is_copying(self, key: Key) -> bool:
-        return any(key in directory.damaged_copies for directory in self._replicas.directories.online)
+        return any(key in directory.damaged_copies for directory in self._directories.online)
 
     def _assign(self, key: Key, directory: bytes) -> None:
         self._assigning[key] = directory
@@ -155,5 +162,5 @@ class Repairs:
         self.handovers.discard(key)
         self._assigning.pop(key, None)
         self._logged.pop(key, None)
-        for directory in self._replicas.directories.online:
+        for directory in self._directories.online:
             directory.remove_damaged_copy(key)

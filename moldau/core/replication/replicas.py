@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.workers import Done, Work
@@ -16,7 +15,8 @@ from moldau.core.log.directory import LogDirectory
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.directories import directory_of
-from moldau.core.metadata.image import NO_LEADER, ResourceType
+from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.names import INTERNAL_TOPICS
 from moldau.core.replication.conditional import ConditionalLog
 from moldau.core.replication.follower import Follower
 from moldau.core.replication.gate import Gates
@@ -30,12 +30,7 @@ from moldau.core.replication.repairs import Repairs
 from moldau.core.replication.standby import Standby
 from moldau.core.replication.turns import Turns
 
-if TYPE_CHECKING:
-    from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
-
 log = logging.getLogger("moldau.replication")
-
-INTERNAL_TOPICS = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state"})
 
 # The log of a replica that was reassigned away is kept this long. If it is assigned back, its leader may still rely on
 # the old fetch offset.
@@ -91,7 +86,7 @@ class Replicas:
         self.turns: Turns | None = None  # for loading key versions; set at startup, or never
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RefusedBatches()
-        self.repairs = Repairs(self, self._replace_damaged)
+        self.repairs = Repairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
         self._image: ClusterImage | None = None  # None before the first one, and once closed
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
         self.on_led: Callable[[Partition], None] | None = None
@@ -194,7 +189,7 @@ class Replicas:
             self._delete_departed(now_ms)
         self.refused.forget(now_ms)
         if self._image is not None:
-            self.repairs.tick(self._image, now_ms)
+            self.repairs.tick(self._image, self.peers, now_ms)
         if self.peers is not None:
             self.peers.tick(now_ms)
 
@@ -225,8 +220,9 @@ class Replicas:
     def close(self, code: ErrorCode) -> None:
         """Fail every waiting request with `code`, and stop fetching from leaders."""
         self._image = None
-        followed, self.followed = self.followed, {}
-        for follower in followed.values():
+        followers = list(self.followed.values())
+        self.followed.clear()
+        for follower in followers:
             self._stop_following(follower)
         for partition in self.all():
             partition.close(code)

@@ -15,7 +15,7 @@ from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.metadata.configs import topic_options
 from moldau.core.metadata.controller_config import ControllerConfig
 from moldau.core.metadata.resource_configs import client_metrics_options, group_options
-from moldau.core.quorum.driver import QuorumConfig
+from moldau.core.quorum.config import QuorumConfig
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.server import cluster_config
 from moldau.core.server.bearer_config import BearerConfig

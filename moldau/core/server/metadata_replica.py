@@ -18,8 +18,10 @@ from moldau.core.metadata.controller import Controller, ControllerSettings
 from moldau.core.metadata.creation import Defaults, NewTopic
 from moldau.core.metadata.names import CLUSTER_METADATA
 from moldau.core.net.links import Address, Links
-from moldau.core.quorum.driver import Host, KnownNodes, QuorumDriver
+from moldau.core.quorum.driver import QuorumDriver
+from moldau.core.quorum.host import Host, KnownNodes
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
+from moldau.core.quorum.wire import METADATA_TOPIC_ID
 from moldau.core.server.cluster_config import (
     BOOTSTRAP,
     advertised_controllers,
@@ -50,7 +52,7 @@ def make_controller(
 ) -> Controller:
     """Create the controller on the metadata log in `home`, without loading it yet."""
     metadata_log = home.logs.get((CLUSTER_METADATA, 0)) or home.create_log(
-        CLUSTER_METADATA, 0, storage.METADATA_TOPIC_ID, configs.quorum.log_config()
+        CLUSTER_METADATA, 0, METADATA_TOPIC_ID, configs.quorum.log_config()
     )
 
     def renew(offset: int) -> PartitionLog:

@@ -22,7 +22,7 @@ from moldau.core.protocol.stored.metadata import (
     FeatureLevelRecord,
     RemoveTopicRecord,
 )
-from moldau.core.quorum.driver import QuorumConfig
+from moldau.core.quorum.config import QuorumConfig
 from tests.support.images import registration
 from tests.support.manual_log import Node
 from tests.support.member_requests import beat, registration_of

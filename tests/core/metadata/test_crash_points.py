@@ -14,7 +14,7 @@ import pytest
 from moldau.core.base.errors import StorageError
 from moldau.core.metadata.creation import Created, NewTopic
 from moldau.core.metadata.topics import DoomedTopic
-from moldau.core.quorum.driver import QuorumConfig
+from moldau.core.quorum.config import QuorumConfig
 from tests.support.disk_node import DiskNode
 from tests.support.fuse import Fuse, Stop
 from tests.support.images import Random

@@ -12,7 +12,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.creation import Created, NewTopic
 from moldau.core.metadata.image import ClusterImage
 from moldau.core.metadata.topics import DoomedTopic
-from moldau.core.quorum.driver import QuorumConfig
+from moldau.core.quorum.config import QuorumConfig
 from tests.support import peer
 from tests.support.disk_node import DiskNode
 from tests.support.memory_files import MemoryFiles

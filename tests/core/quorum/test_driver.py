@@ -12,7 +12,8 @@ from moldau.core.base.workers import Done, Work
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.stored.raft import VotersRecord
 from moldau.core.quorum import election, snapshot
-from moldau.core.quorum.driver import QuorumConfig, QuorumDriver
+from moldau.core.quorum.config import QuorumConfig
+from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.election import ElectionState
 from moldau.core.quorum.entries import ControlType, Entry, control_batch, read_entries
 from moldau.core.quorum.snapshot import SnapshotId

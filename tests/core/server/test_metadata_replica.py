@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.net.links import Address
-from moldau.core.quorum.driver import KnownNodes
+from moldau.core.quorum.host import KnownNodes
 from moldau.core.quorum.voters import VoterEndpoint
 from moldau.core.server.configs import configs_from
 from moldau.core.server.metadata_replica import known_nodes

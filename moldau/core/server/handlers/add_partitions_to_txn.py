@@ -14,6 +14,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.machine import TV1, TV2, Caller, TopicPartition
 from moldau.core.coordinators.waiting import gathered, mapped
+from moldau.core.metadata.names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest,
@@ -23,7 +24,6 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
-from moldau.core.replication.replicas import INTERNAL_TOPICS
 from moldau.core.server.context import Context
 from moldau.core.server.handlers._group_shared import answered
 from moldau.core.server.handlers._transaction_shared import error_for_client

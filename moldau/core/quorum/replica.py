@@ -1,0 +1,268 @@
+"""The state of this node's replica of the metadata log, shared by its request handlers and its fetcher."""
+
+from __future__ import annotations
+
+import logging
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Refusal
+from moldau.core.base.recent import Recent
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.net.links import Address
+from moldau.core.protocol.batch import read_batches
+from moldau.core.protocol.stored.raft import KRaftVersionRecord, VotersRecord
+from moldau.core.quorum import self_formatted
+from moldau.core.quorum.committed import CommittedOffset
+from moldau.core.quorum.config import QuorumConfig
+from moldau.core.quorum.election import ElectionState
+from moldau.core.quorum.entries import ControlType, Entry, control_batch, read_entries
+from moldau.core.quorum.host import Host, KnownNodes
+from moldau.core.quorum.raft import LogEnd, Raft, Role
+from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
+from moldau.core.quorum.snapshot_taker import SnapshotTaker
+from moldau.core.quorum.voters import (
+    STATIC_VOTERS,
+    ReplicaKey,
+    Voter,
+    VoterEndpoint,
+    VoterHistory,
+    VoterSet,
+    from_record,
+)
+from moldau.core.quorum.wire import METADATA_TOPIC_ID, Leadership
+
+log = logging.getLogger("moldau.quorum")
+
+_OFFSET_BYTES = 8  # a batch begins with its offset, which the log gives it
+
+
+class QuorumReplica(ABC):
+    """The log, the voters and the Raft state. `QuorumDriver` adds loading, timers and the state machine."""
+
+    def __init__(
+        self,
+        metadata_log: PartitionLog,
+        directory: str,
+        host: Host,
+        me: ReplicaKey,
+        config: QuorumConfig,
+        nodes: KnownNodes | None = None,
+    ):
+        self.host = host
+        self.config = config
+        self.nodes = nodes or KnownNodes()
+        self.me = me
+        self.log = metadata_log
+        self._prepare_log()
+        self._directory = directory
+        self.snapshots = SnapshotStore(host.files, directory)
+        self.snapshot: SnapshotId | None = None  # the newest one
+        self.oldest: SnapshotId | None = None  # where the log starts: older, if replicas still download that one
+        # A node with only bootstrap servers learns the voters from the leader.
+        first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
+        self.history = VoterHistory(VoterSet(first, STATIC_VOTERS))
+        self.raft = self._make_raft(ElectionState())
+        self.committed = CommittedOffset(self, directory)
+        self.self_formatted = False
+        self._leading = False  # `StateMachine.lead` was called
+        self._leader_watermark = 0  # the leader's high watermark; this log may end below it
+        self.retired = False
+        # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
+        self.may_join: Callable[[], bool] = _always
+        self.forgetful = False  # halted, or a vote could not be written: it stops responding and exits
+        self._snapshots_taken = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
+        self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
+        self.appended = Recent()  # entries
+        self.commit_ms = Recent()  # time from append to commit
+
+    @abstractmethod
+    def settle(self) -> None:
+        """Execute the Raft state machine's pending actions. If a vote cannot be stored, the node exits."""
+
+    @abstractmethod
+    def install_snapshot(self, id: SnapshotId, content: bytes) -> None:
+        """Replace the log with the leader's snapshot, which is already on disk. Raises OSError, CorruptData."""
+
+    @abstractmethod
+    def _snapshot_taken(self, id: SnapshotId) -> None:
+        """Delete what a snapshot that this node has written makes obsolete."""
+
+    def _prepare_log(self) -> None:
+        self.log.topic_id = METADATA_TOPIC_ID  # a directory that Apache Kafka formatted has no partition.metadata yet
+        self.log.reconfigure(self.config.log_config())
+
+    def _make_raft(self, stored: ElectionState) -> Raft:
+        host, config = self.host, self.config
+        return Raft(self.me, self.voters, stored, self.log_end, host.random, config.timing(), self.nodes.endpoints)
+
+    def _now_ms(self) -> int:
+        return self.host.clock.monotonic_ms()
+
+    # --- state --------------------------------------------------------------------------------------------------------
+
+    def log_end(self) -> LogEnd:
+        """The epoch of the last entry, and the log end offset."""
+        epoch = self.snapshot.epoch if self.snapshot is not None else 0
+        return LogEnd(max(self.log.leader_epochs.latest, epoch), self.log.end_offset)
+
+    @property
+    def epoch(self) -> int:
+        """The newest leader epoch that this replica knows; 0 before the first."""
+        return self.raft.epoch
+
+    @property
+    def leader_id(self) -> int:
+        """The leader's id, or -1."""
+        return -1 if self.raft.role is Role.RESIGNED else self.raft.leader_id
+
+    @property
+    def leading(self) -> bool:
+        """Whether the state machine may append."""
+        return self._leading
+
+    @property
+    def leadership(self) -> Leadership:
+        """The current epoch, its leader and the leader's endpoints."""
+        return Leadership(self.raft.epoch, self.raft.leader_id, self.raft.leader_endpoints)
+
+    @property
+    def end_offset(self) -> int:
+        """The offset that the next entry gets."""
+        return self.log.end_offset
+
+    @property
+    def high_watermark(self) -> int:
+        """Everything below is committed."""
+        return self.raft.high_watermark
+
+    @property
+    def voters(self) -> VoterSet:
+        """The latest voter set, committed or not."""
+        return self.history.latest
+
+    def leads(self, epoch: int) -> ErrorCode:
+        """The error for a request that takes this replica for the leader of `epoch`; NONE if it is."""
+        if epoch < self.epoch:
+            return ErrorCode.FENCED_LEADER_EPOCH
+        if epoch > self.epoch:
+            return ErrorCode.UNKNOWN_LEADER_EPOCH
+        return ErrorCode.NONE if self.raft.role is Role.LEADER else ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    def address_of(self, endpoints: Sequence[VoterEndpoint]) -> Address | None:
+        """Where to reach a controller from here."""
+        name = self.nodes.listener
+        same = [endpoint for endpoint in endpoints if endpoint.name == name]
+        return next((Address(each.host, each.port, name) for each in same or endpoints), None)
+
+    # --- leading ------------------------------------------------------------------------------------------------------
+
+    def append_control(self, records: Sequence[tuple[ControlType, Any]]) -> int | Refusal:
+        """Append control records as leader. A new voter set takes effect at once."""
+        batch = control_batch(records, 0, self.epoch, self.host.clock.wall_ms())
+        outcome = self._append(batch, len(records))
+        if isinstance(outcome, int):
+            self._note(Entry(outcome - 1, self.epoch, 0, (), records))
+        return outcome
+
+    def _append(self, batch: bytes, count: int) -> int | Refusal:
+        outcome = self.log.append(batch, self.epoch, internal=True)
+        if isinstance(outcome, Refusal):
+            return outcome
+        if not isinstance(outcome, int):
+            raise InvariantBroken("the metadata log treated a batch as a producer's duplicate")
+        self._snapshots_taken.appended_bytes += len(batch)
+        now_ms = self._now_ms()
+        self.appended.add(count, now_ms)
+        self._uncommitted.append((self.log.end_offset, count, now_ms))
+        return self.log.end_offset
+
+    def resign(self) -> None:
+        """Let another voter lead, at once."""
+        self.raft.resign(self._now_ms())
+        self.settle()
+
+    # --- following ----------------------------------------------------------------------------------------------------
+
+    def take_over(self, records: bytes) -> None:
+        """Append fetched batches. Raises CorruptData if they do not continue this log."""
+        for view in read_batches(records, cut_tail=True):
+            if view.next_offset <= self.log.end_offset:
+                continue
+            if view.base_offset != self.log.end_offset:
+                raise CorruptData(f"the leader sent offset {view.base_offset}, the log ends at {self.log.end_offset}")
+            batch = bytes(view.data())
+            entries = list(read_entries(batch))
+            outcome = self.log.append(bytes(_OFFSET_BYTES) + batch[_OFFSET_BYTES:], view.epoch, internal=True)
+            if not isinstance(outcome, int):
+                raise CorruptData(f"the metadata log rejects offset {view.base_offset}: {outcome}")
+            self._snapshots_taken.appended_bytes += len(batch)
+            for entry in entries:
+                self._note(entry)
+
+    def committed_by_leader(self, high_watermark: int) -> None:
+        """Adopt the leader's high watermark, as far as this log is synced."""
+        self._leader_watermark = max(self._leader_watermark, high_watermark)
+        self.raft.follow_watermark(min(self._leader_watermark, self.log.synced_offset))
+
+    def truncated(self) -> None:
+        """Drop the voter sets that were in the truncated part of the log."""
+        self.history.truncate_to(self.log.end_offset)
+        self._count_voters()
+
+    def _count_voters(self) -> None:
+        stands = self.history.names(self.me, self.high_watermark)
+        self.raft.count_voters(self.voters, self._now_ms(), stands=stands)
+
+    def _note(self, entry: Entry) -> None:
+        if record_voters(self.history, entry, entry.last_offset):
+            self._count_voters()
+            log.info("the voters of the metadata quorum are %s", ", ".join(map(str, self.voters.ids)))
+
+    # --- halting ------------------------------------------------------------------------------------------------------
+
+    def halt_diverged(self, leader_id: int) -> None:
+        """The leader lacks metadata that is committed here. Following it would erase topics, so the node stops."""
+        self._halt(
+            f"the leader of the metadata quorum, node {leader_id}, does not have the metadata that node {self.me.id} "
+            f"has committed up to offset {self.committed.offset}: a majority of the controllers probably started with "
+            f"empty or outdated disks. Nothing was removed from {self._directory}. To recover, stop all nodes. Mount "
+            "the missing disks, or move aside the data directories of the controllers that started empty. Then start "
+            "the nodes that have the metadata to keep, and the others after them (docs/cluster.md, Lost disks)"
+        )
+
+    def halt_claimed(self, cluster_id: str) -> None:
+        """Another cluster counts this self-formatted node as its member: it stops, and does not start again."""
+        try:
+            self.host.files.write_file(f"{self._directory}/{self_formatted.FILE}", f"{cluster_id}\n".encode())
+        except OSError as error:
+            log.error("%s cannot be written: %s", self._directory, error)
+        self._halt(self_formatted.claimed_message(self._directory, self.me.id, cluster_id))
+
+    def _halt(self, why: str) -> None:
+        if not self.forgetful:
+            self.forgetful = self.retired = True
+            self._leading = False
+            self.host.fail(why)
+
+
+def record_voters(history: VoterHistory, entry: Entry, offset: int) -> bool:
+    """Add the entry's voter set to the history; False if it has none."""
+    if not entry.control:
+        return False
+    voters = before = history.latest
+    for kind, record in entry.control:
+        if kind is ControlType.KRAFT_VERSION and isinstance(record, KRaftVersionRecord):
+            voters = voters._replace(kraft_version=record.kraft_version)
+        elif kind is ControlType.KRAFT_VOTERS and isinstance(record, VotersRecord):
+            voters = from_record(record)
+    if voters is before:
+        return False
+    history.add(offset, voters)
+    return True
+
+
+def _always() -> bool:
+    return True
