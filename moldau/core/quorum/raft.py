@@ -4,7 +4,7 @@
          ^                    |  ^                      |                                           |
          +------- epoch ------+  +-- time -- FOLLOWER <-+-- somebody else leads                     +--> UNATTACHED
 
-Each call may leave work for the driver, which `take_ready` returns. It must be done in this order:
+Each call may leave work for the driver, which `take` returns. It must be done in this order:
 
     1. make `election` durable     2. append `opening`     3. let others see up to `high_watermark`     4. send
 
