@@ -68,7 +68,6 @@ class MetadataWriter:
         self.latest = self.image
         self.on_image: list[ImageListener] = []
         self.on_lead: Callable[[], None] = _nobody
-        self.on_follow: Callable[[], None] = _nobody
         self.on_taken_back: Callable[[], None] = _nobody
         self.active = False
         self.unclean_elections = 0  # that this node decided
@@ -270,7 +269,6 @@ class MetadataWriter:
         self.latest = self.image
         self._loader = Loader(self.image, self._loader.transaction)
         self._aborted = -1
-        self.on_follow()
         refused, self._waiting = self._waiting, deque()
         for waiting in refused:
             waiting.refuse(NOT_ACTIVE)
