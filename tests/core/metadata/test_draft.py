@@ -69,7 +69,7 @@ def test_a_topic_made_again_under_its_name_survives_the_removal_of_the_old_one()
 def test_broken_histories_are_told() -> None:
     draft = ImageDraft(ClusterImage())
     draft.add_topic("orders", ID)
-    with pytest.raises(CorruptData, match="taken"):
+    with pytest.raises(CorruptData, match="id that is in use"):
         draft.add_topic("other", ID)
     with pytest.raises(CorruptData, match="not there"):
         draft.topic(b"x" * 16)

@@ -127,7 +127,7 @@ def test_an_old_partition_record_knows_no_directories() -> None:
 def test_changes_of_partitions_that_never_were_are_corrupt() -> None:
     with pytest.raises(CorruptData, match="which does not exist"):
         replayed(IMAGE, [PartitionChangeRecord(partition_id=2, topic_id=A)])
-    with pytest.raises(CorruptData, match="makes partition"):
+    with pytest.raises(CorruptData, match="creates partition"):
         replayed(IMAGE, [PartitionRecord(partition_id=1 << 30, topic_id=A)])
 
 
