@@ -152,11 +152,11 @@ def test_defaults_stand_below_what_is_given(tmp_path: Path) -> None:
 
 def test_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MOLDAU_NUM_PARTITIONS", "nonsense")
-    monkeypatch.setenv("KAFKA_LOG_DIRS", "/nonsense")
+    monkeypatch.setenv("KAFKA_BROKER_RACK", "from-the-environment")
 
     async def run() -> None:
-        async with Broker():
-            pass
+        async with Broker() as broker:
+            assert broker.server.configs.broker.broker_rack == ""
 
     asyncio.run(run())
 

@@ -117,7 +117,7 @@ def test_migrate_writes_a_file_that_validates(server: str, tmp_path: Path, capsy
         new = tmp_path / f"new.{form}"
         new.write_text(capsys.readouterr().out)
         assert run(["config", "validate", str(new), "--no-environment"]) == Exit.OK
-        assert "changes nothing" not in capsys.readouterr().err
+        assert "has no effect" not in capsys.readouterr().err
 
 
 def test_migrate_reports(server: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -45,7 +45,7 @@ def test_each_setting_gets_its_verdict() -> None:
     assert found["num.partitons"].verdict == WRONG
     assert "did you mean num.partitions?" in found["num.partitons"].why
     assert found["num.partitions"].verdict == LEFT_OUT
-    assert "stands elsewhere" in found["num.partitions"].why
+    assert "comes from a config provider" in found["num.partitions"].why
 
 
 def test_the_keys_own_name_goes_before_another_spelling() -> None:

@@ -41,7 +41,7 @@ def test_the_most_particular_one_counts() -> None:
                 "listener.name.inside.sasl.enabled.mechanisms": "PLAIN",
                 "listener.name.inside.plain.sasl.jaas.config": None,
             },
-            "nobody gave",
+            "is not set",
         ),
         ({"connections.max.reauth.ms": "x", "listener.name.inside.connections.max.reauth.ms": None}, "Not a number"),
     ],

@@ -130,7 +130,7 @@ def test_only_the_suites_that_are_named() -> None:
     assert "ECDHE-RSA-AES128-GCM-SHA256" not in [each["name"] for each in older.get_ciphers()]
     newer = make_context(replace(SETTINGS, cipher_suites=("TLS_AES_256_GCM_SHA384",)), OWN, b"")
     assert newer.minimum_version is ssl.TLSVersion.TLSv1_3
-    with pytest.raises(ConfigError, match="not offered"):
+    with pytest.raises(ConfigError, match="not supported"):
         make_context(replace(SETTINGS, cipher_suites=("TLS_NO_SUCH",)), OWN, b"")
     with pytest.raises(ConfigError, match="none for the versions"):
         make_context(replace(SETTINGS, cipher_suites=(name,), versions=("TLSv1.3",)), OWN, b"")
