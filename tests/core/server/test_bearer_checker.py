@@ -143,5 +143,5 @@ def test_without_signatures(tmp_path: Path) -> None:
 def test_the_library_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "jose", None)
     monkeypatch.delitem(sys.modules, bearer_checker.SIGNATURES, raising=False)
-    with pytest.raises(ConfigError, match=r"pip install 'moldau\[security\]'"):
+    with pytest.raises(ConfigError, match=r"pip install .*python-jose"):
         Rig(tmp_path)

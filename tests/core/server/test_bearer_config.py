@@ -35,8 +35,8 @@ def test_the_most_particular_one_counts() -> None:
 @pytest.mark.parametrize(
     ("changed", "words"),
     [
-        ({URL: ""}, "nobody gave sasl.oauthbearer.jwks.endpoint.url"),
-        ({URL: "", HANDLER: SIGNED_HANDLERS[0]}, "nobody gave"),
+        ({URL: ""}, "sasl.oauthbearer.jwks.endpoint.url is not set"),
+        ({URL: "", HANDLER: SIGNED_HANDLERS[0]}, "is not set"),
         ({URL: "http://login.example.org/keys"}, "must be https"),
         ({URL: "ftp://login.example.org/keys"}, "must be https"),
         ({URL: "https://me:hidden@login.example.org/keys"}, "must be https"),

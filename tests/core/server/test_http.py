@@ -111,7 +111,10 @@ def running(request: pytest.FixtureRequest) -> Iterator[Running]:
 def test_pages(running: Running) -> None:
     assert running.get("/short") == (200, "short\n")
     assert running.get("/short?with=query") == (200, "short\n")
-    assert running.get("/none") == (404, "there is /broken, /endless, /failing, /long, /short, /silent, /waiting\n")
+    assert running.get("/none") == (
+        404,
+        "not found; the paths are /broken, /endless, /failing, /long, /short, /silent, /waiting\n",
+    )
     assert running.get("/short", method="HEAD") == (200, "")
     assert running.get("/long", method="HEAD") == (200, "")
     assert running.get("/short", method="POST") == (405, "only GET and HEAD\n")

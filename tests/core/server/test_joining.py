@@ -34,7 +34,11 @@ def test_a_controller_names_itself_and_gets_a_vote() -> None:
 
 @pytest.mark.parametrize(
     ("place", "why"),
-    [("c", "expected the HOST:PORT"), ("0.0.0.0:9093", "at which other nodes reach"), ("a:9093", "node 1 has the")],
+    [
+        ("c", "expected the HOST:PORT"),
+        ("0.0.0.0:9093", "at which other nodes reach"),
+        ("a:9093", "node 1 already has the"),
+    ],
 )
 def test_a_controller_needs_an_address_of_its_own(place: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):

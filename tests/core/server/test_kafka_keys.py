@@ -43,7 +43,7 @@ def test_known(key: str, known: bool) -> None:
         ("inter.broker.protocol.version", "replication between nodes"),
         ("log.message.format.version", "it was removed from Kafka"),
         ("group.share.max.size", "share groups"),
-        ("telemetry.max.bytes", "no JVM"),
+        ("telemetry.max.bytes", "client telemetry are not supported"),
         ("request.timeout.ms", "Moldau has no equivalent"),
     ],
 )

@@ -26,7 +26,7 @@ def test_over_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         assert fetch(server.url, 60_000, server.ca_path) == b'{"keys": []}'
         with pytest.raises(NotFetched, match=r"(?i)cert"):
             fetch(server.url, 60_000)  # the system does not know its authority
-        with pytest.raises(NotFetched, match="answered 302"):
+        with pytest.raises(NotFetched, match="responded with status 302"):
             fetch(server.url + "/moved", 60_000, server.ca_path)
         monkeypatch.setattr(key_source, "BYTES_MAX", 5)
         with pytest.raises(NotFetched, match="more than 5 bytes"):
