@@ -44,7 +44,7 @@ def test_it_is_off_until_somebody_asks(monkeypatch: pytest.MonkeyPatch) -> None:
     assert tracer_of("app", {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:1", "OTEL_SDK_DISABLED": "true"}) is None
     assert tracer_of("app", {"OTEL_TRACES_EXPORTER": "none"}) is None
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace", None)
-    with pytest.raises(TracingMissing, match=r"pip install 'moldau\[otel\]'"):
+    with pytest.raises(TracingMissing, match=r"-m pip install .*opentelemetry-sdk>="):
         tracer_of("app", {"OTEL_TRACES_EXPORTER": "console"})
 
 
