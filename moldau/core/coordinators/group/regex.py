@@ -2,6 +2,9 @@
 
 Matching runs on the event loop, so its cost must not depend on the pattern: the pattern is compiled to a DFA first, and
 rejected if that is too large. This limit, Unicode scripts and non-ASCII literals are the differences from RE2/J.
+
+google-re2 has no such limit: it is linear in the text, but a hostile pattern of 98 characters takes 2 seconds on 10,000
+topic names, where this engine rejects it within 100 ms.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Python's `re` backtracks, which can take exponential time; this engine simulates an NFA. Back references and lookbehind
 are not supported: `compiled` returns None for them.
+
+google-re2 cannot replace it: it rejects lookahead, `\\uXXXX` and counts above 1,000, all of which stored schemas may
+use, and its `.` and `\\s` differ from ECMA-262's.
 """
 
 from __future__ import annotations
