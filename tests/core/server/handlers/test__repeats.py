@@ -47,7 +47,7 @@ ASKED: dict[str, tuple[Any, Any, int]] = {
 def test_only_repeats_count() -> None:
     refuse_repeats(range(100_000))
     refuse_repeats(["a"] * (REPEATS_MAX + 1))
-    with pytest.raises(CloseConnection, match="12 things, but only 1 different"):
+    with pytest.raises(CloseConnection, match="12 names, 1 distinct"):
         refuse_repeats(["a"] * MANY)
 
 
