@@ -14,8 +14,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.workers import InlineWorker, Worker
 from moldau.core.log.config import LogConfig
 from moldau.core.log.epochs import LeaderEpochs
-from moldau.core.log.listener import LogListener
-from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.partition_log import LogListener, PartitionLog
 from moldau.core.metadata import storage
 from moldau.core.metadata.controller import Controller, ControllerSettings
 from moldau.core.metadata.creation import Defaults, NewTopic

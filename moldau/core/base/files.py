@@ -13,7 +13,8 @@ import fcntl
 import os
 import re
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 from moldau.core.base import descriptors
@@ -277,6 +278,52 @@ class OsFiles:
 
     def filesystem_type(self, path: str) -> str:
         return file_system_of(path)
+
+
+class OpenFile:
+    """A handle that closes when its last holder lets go: slow readers keep deleted segments readable."""
+
+    __slots__ = ("_files", "handle", "references")
+
+    def __init__(self, files: Files, handle: int) -> None:
+        self._files = files
+        self.handle = handle
+        self.references = 1
+
+    def retain(self) -> None:
+        self.references += 1
+
+    def release(self) -> None:
+        self.references -= 1
+        if self.references == 0:
+            self._files.close(self.handle)
+
+
+def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
+    """Write all of `content`, however little a call takes; the position behind it. Raises OSError."""
+    view = memoryview(content)
+    while view:
+        written = files.pwrite(handle, view, position)
+        view, position = view[written:], position + written
+    return position
+
+
+def unlink_all(files: Files, paths: Iterable[str]) -> None:
+    """Remove the files that are there, in this order. Raises OSError."""
+    for path in paths:
+        with suppress(FileNotFoundError):
+            files.unlink(path)
+
+
+def remove_tree(files: Files, path: str) -> None:
+    """Remove a directory and all that is in it. Raises OSError."""
+    for name in files.list(path):
+        inner = f"{path}/{name}"
+        if files.is_directory(inner):
+            remove_tree(files, inner)
+        else:
+            files.unlink(inner)
+    files.remove_directory(path)
 
 
 def _lock_against_jvms(handle: int) -> None:

@@ -8,16 +8,51 @@ reach the file at a checkpoint, like the other indexes; recovery makes those beh
 from __future__ import annotations
 
 import logging
+import struct
 from bisect import bisect_left
+from collections.abc import Iterable
 from operator import attrgetter
+from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
-from moldau.core.log.cleaning.transactions import ENTRY, AbortedTransaction, decode_aborted, encode_aborted
 from moldau.core.log.index import OffsetIndex
 from moldau.core.log.names import INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX
 
 logger = logging.getLogger(__name__)
+
+ENTRY = struct.Struct(">hqqqq")
+VERSION = 0
+
+
+class AbortedTransaction(NamedTuple):
+    """One entry. `last_offset` is its marker's."""
+
+    first_offset: int
+    producer_id: int
+    last_offset: int
+    last_stable_offset: int
+
+
+def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
+    """The content of a .txnindex file."""
+    return b"".join(
+        ENTRY.pack(VERSION, each.producer_id, each.first_offset, each.last_offset, each.last_stable_offset)
+        for each in entries
+    )
+
+
+def decode_aborted(content: bytes) -> list[AbortedTransaction]:
+    """Raises CorruptData."""
+    if len(content) % ENTRY.size:
+        raise CorruptData("an index of aborted transactions does not end with an entry")
+    found: list[AbortedTransaction] = []
+    for version, producer_id, first, last, stable in ENTRY.iter_unpack(content):
+        if version > VERSION:
+            raise CorruptData(f"an index of aborted transactions has version {version}; only {VERSION} is known")
+        found.append(AbortedTransaction(first, producer_id, last, stable))
+    return found
+
 
 _last_offset = attrgetter("last_offset")
 

@@ -17,9 +17,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, write_all
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
-from moldau.core.log.fencing import write_all
 from moldau.core.log.names import APART_SUFFIX, TEMPORARY_SUFFIX
 
 Offsets = Mapping[tuple[str, int], int]

@@ -22,11 +22,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, OpenFile, unlink_all, write_all
 from moldau.core.base.options import MIB
-from moldau.core.log.cutting import unlink_all
-from moldau.core.log.fencing import FilesGone, write_all
-from moldau.core.log.segment import OpenFile
+from moldau.core.log.fencing import FilesGone
 
 BLOCK = MIB
 

@@ -17,14 +17,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from moldau.core.log.directory import LogDirectory
 from moldau.core.log.names import partition_directory
-
-if TYPE_CHECKING:
-    from moldau.core.log.directory import LogDirectory
-    from moldau.core.log.partition_log import PartitionLog
-    from moldau.core.log.segment import Segment
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segment import Segment
 
 SLICE = 64  # logs that are put into words in one loop turn
 

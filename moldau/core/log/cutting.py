@@ -7,38 +7,17 @@ directory that recovery can load: files only become shorter, the newest first.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
-
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.checkpoints import encode_epochs, write_at
 from moldau.core.log.names import (
     EPOCHS_FILE,
-    INDEX_SUFFIX,
-    LOG_SUFFIX,
     SNAPSHOT_SUFFIX,
-    TIME_INDEX_SUFFIX,
-    TRANSACTION_INDEX_SUFFIX,
     VERSIONS_FILE,
     parse_segment_file,
-    segment_file,
+    segment_paths,
 )
 from moldau.core.log.partition_log import PartitionLog
-
-SEGMENT_SUFFIXES = (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, SNAPSHOT_SUFFIX)
-
-
-def segment_paths(directory: str, base_offset: int) -> list[str]:
-    """Every file a segment may have."""
-    return [f"{directory}/{segment_file(base_offset, suffix)}" for suffix in SEGMENT_SUFFIXES]
-
-
-def unlink_all(files: Files, paths: Iterable[str]) -> None:
-    """Remove the files that are there, in this order. Raises OSError."""
-    for path in paths:
-        with suppress(FileNotFoundError):
-            files.unlink(path)
 
 
 def cut_files(files: Files, log: PartitionLog, offset: int) -> None:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, StorageError
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, remove_tree, unlink_all
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
 from moldau.core.base.workers import Done, Work, Worker
@@ -29,11 +29,12 @@ from moldau.core.log.checkpoints import (
     encode_meta_properties,
     encode_offsets,
 )
-from moldau.core.log.closing import LastFlush, Shortening, remove_tree, shorten, write_last, write_offsets
+from moldau.core.log.closing import LastFlush, write_last, write_offsets
 from moldau.core.log.config import DirectoryConfig, LogConfig
-from moldau.core.log.cutting import cut_files, segment_paths, unlink_all
+from moldau.core.log.cutting import cut_files
 from moldau.core.log.epoch_files import EpochFiles
 from moldau.core.log.long_cuts import Around, cut
+from moldau.core.log.names import segment_paths
 from moldau.core.log.opening import forget_others, partition_directories, read_meta, read_offsets, take_lock
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.points import (
@@ -45,7 +46,7 @@ from moldau.core.log.points import (
     remove_all,
 )
 from moldau.core.log.recovery import Hints, Loader, Recovered
-from moldau.core.log.removal import Removals
+from moldau.core.log.removal import Removals, Shortening, shorten
 from moldau.core.log.replacing import Replaced, Replacement
 from moldau.core.log.reserve import Reserve
 from moldau.core.log.retention import Retention

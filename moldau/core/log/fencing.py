@@ -18,7 +18,7 @@ from contextlib import suppress
 from threading import Lock
 from typing import ParamSpec, TypeVar
 
-from moldau.core.base.files import Buffer, Files
+from moldau.core.base.files import Buffer, Files, write_all
 from moldau.core.log.names import TEMPORARY_SUFFIX
 
 Arguments = ParamSpec("Arguments")
@@ -188,12 +188,3 @@ class FencedFiles:
 
     def filesystem_sync_reports_errors(self) -> bool:
         return self._files.filesystem_sync_reports_errors()
-
-
-def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
-    """Write all of `content`, however little a call takes; the position behind it. Raises OSError."""
-    view = memoryview(content)
-    while view:
-        written = files.pwrite(handle, view, position)
-        view, position = view[written:], position + written
-    return position

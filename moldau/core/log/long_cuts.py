@@ -21,19 +21,18 @@ import logging
 from collections.abc import Callable, Iterator
 from functools import partial
 from threading import Lock
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import OpenFile
 from moldau.core.base.options import KIB, MIB
 from moldau.core.base.workers import Worker
 from moldau.core.log import transactions
 from moldau.core.log.headers import PRODUCER_ID, BatchScan
-from moldau.core.log.points import snapshot_path
+from moldau.core.log.names import snapshot_path
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producers import ProducerStates
-from moldau.core.log.segment import OpenFile, Segment
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segment import Segment
 
 logger = logging.getLogger(__name__)
 

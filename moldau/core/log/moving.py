@@ -16,16 +16,16 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import StorageError
+from moldau.core.base.files import OpenFile
 from moldau.core.base.options import MIB
 from moldau.core.base.workers import Worker
 from moldau.core.log import names
 from moldau.core.log.checkpoints import encode_epochs, encode_partition_metadata
 from moldau.core.log.copying import Arrival, HalfMoved, Piece, Round, SmallFile, arrive, copy
-from moldau.core.log.cutting import segment_paths
 from moldau.core.log.directory import LogDirectory
+from moldau.core.log.names import segment_paths, snapshot_path
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.points import snapshot_path
-from moldau.core.log.segment import OpenFile, Segment
+from moldau.core.log.segment import Segment
 from moldau.core.log.writer import LogWriter
 
 logger = logging.getLogger(__name__)

@@ -25,6 +25,7 @@ APART_SUFFIX = ".new"
 DELETED_SUFFIX = ".deleted"
 CLEANED_SUFFIX = ".cleaned"
 SWAP_SUFFIX = ".swap"
+SEGMENT_SUFFIXES = (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, SNAPSHOT_SUFFIX)
 
 EPOCHS_FILE = "leader-epoch-checkpoint"
 PARTITION_FILE = "partition.metadata"
@@ -125,3 +126,13 @@ def parse_segment_file(name: str) -> tuple[int, str] | None:
     """Base offset and suffix behind a file's name, or None for files that are not a segment's."""
     match = _SEGMENT_FILE.fullmatch(name)
     return None if match is None else (int(match[1]), match[2])
+
+
+def segment_paths(directory: str, base_offset: int) -> list[str]:
+    """Every file a segment may have."""
+    return [f"{directory}/{segment_file(base_offset, suffix)}" for suffix in SEGMENT_SUFFIXES]
+
+
+def snapshot_path(directory: str, offset: int) -> str:
+    """The file of a producer snapshot."""
+    return f"{directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"

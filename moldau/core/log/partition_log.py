@@ -9,7 +9,7 @@ Invariant: synced_offset <= written_offset <= end_offset, and each is a batch bo
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 import google_crc32c
 
@@ -17,24 +17,20 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.files import GATHER_MAX, Buffer, Files
 from moldau.core.base.options import INT_MAX, KIB, LONG_MAX, MIB
-from moldau.core.log import replicated, times, timestamps, transactions, validator
+from moldau.core.log import times, timestamps, transactions, validator
 from moldau.core.log.config import LogConfig
 from moldau.core.log.epochs import LeaderEpochs
 from moldau.core.log.fencing import FencedFiles
 from moldau.core.log.headers import HEAD, Header
 from moldau.core.log.index import OffsetIndex, TimeIndex
-from moldau.core.log.listener import LogListener
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.log.producers import Duplicate, ProducerStates
 from moldau.core.log.room import Room
 from moldau.core.log.run import Part, Run, Source, joined
-from moldau.core.log.segment import NO_TIMESTAMP, Segment
+from moldau.core.log.segment import Segment
 from moldau.core.log.stored import StoredLog
 from moldau.core.log.times import Found
-from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
-
-if TYPE_CHECKING:
-    from moldau.core.log.long_cuts import LongCut
+from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 # Codec 0 to 4, and none of the bits for timestamp type, transaction and control.
 _PLAIN_MASK = 0x3F
@@ -58,6 +54,29 @@ class Newest(NamedTuple):
     offset: int
     end_offset: int
     pieces: list[Buffer]
+
+
+class LogListener(Protocol):
+    """Whoever waits for a partition's log; called on the loop."""
+
+    def on_written(self) -> None:
+        """`written_offset` moved."""
+
+    def on_synced(self) -> None:
+        """`synced_offset` moved."""
+
+    def on_start_moved(self) -> None:
+        """`start_offset` moved: older records are gone."""
+
+    def on_failed(self, error: ErrorCode) -> None:
+        """Appends beyond `end_offset`, which has moved back, failed; once the log is `offline`, all that wait did."""
+
+
+class RunningTruncation(Protocol):
+    """A truncation that continues in the background."""
+
+    def finish(self) -> None:
+        """Complete or cancel it now."""
 
 
 class Keeper(Protocol):
@@ -175,7 +194,7 @@ class PartitionLog(StoredLog):
         self.identified = False  # partition.metadata has the topic's id, if only in the cache
         self.unmade = False  # its file is to be made, though nothing is to be written into it yet
         self.in_flight: Run | None = None  # a run the write worker has
-        self.long_cut: LongCut | None = None  # goes on in the background; nobody appends meanwhile
+        self.long_cut: RunningTruncation | None = None  # goes on in the background; nobody appends meanwhile
         self.held = False  # its gather waits for a sync round to end
         self.unsynced: dict[Segment, None] = {}  # segments written to since their last sync
         self.unindexed: dict[Segment, None] = {}  # segments written to since their indexes were
@@ -344,7 +363,7 @@ class PartitionLog(StoredLog):
             self._begin(position)
         segment = self._active
         if producer_id >= 0:
-            replicated.learn(self.producers, segment, header, tail)
+            transactions.learn_replicated(self.producers, segment, header, tail)
         if max_timestamp > segment.max_timestamp:
             segment.max_timestamp = max_timestamp
             segment.max_timestamp_offset = last

@@ -30,7 +30,7 @@ from typing import NamedTuple
 import google_crc32c
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import KIB
 from moldau.core.base.workers import Worker
 from moldau.core.log.aborted import AbortedIndex
@@ -43,15 +43,13 @@ from moldau.core.log.checkpoints import (
     write_at,
 )
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.cutting import unlink_all
 from moldau.core.log.fencing import FencedFiles, FilesGone, disk_is_lost, unless_gone
 from moldau.core.log.index import SparseIndex
 from moldau.core.log.names import (
     CLEANER_OFFSETS_FILE,
     RECOVERY_POINTS_FILE,
-    SNAPSHOT_SUFFIX,
     WRITTEN_POINTS_FILE,
-    segment_file,
+    snapshot_path,
 )
 from moldau.core.log.opening import read_offsets
 from moldau.core.log.partition_log import PartitionLog
@@ -165,11 +163,6 @@ def remove_all(parts: Sequence[PartitionPaths]) -> None:
     for part in parts:
         with unless_gone:
             unlink_all(*part)
-
-
-def snapshot_path(directory: str, offset: int) -> str:
-    """The file of a producer snapshot."""
-    return f"{directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"
 
 
 def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None) -> None:

@@ -18,11 +18,10 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log import transactions
 from moldau.core.log.checkpoints import decode_epochs, decode_partition_metadata
-from moldau.core.log.cutting import segment_paths, unlink_all
 from moldau.core.log.damage import Kind, keep_original, load_damage, missing
 from moldau.core.log.epochs import LeaderEpochs
 from moldau.core.log.headers import (
@@ -48,14 +47,16 @@ from moldau.core.log.names import (
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
     parse_segment_file,
+    segment_paths,
+    snapshot_path,
 )
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.points import snapshot_path
 from moldau.core.log.proving import Proof
 from moldau.core.log.replacing import finish_replacements
 from moldau.core.log.room import is_room
-from moldau.core.log.segment import NO_TIMESTAMP, Segment
+from moldau.core.log.segment import Segment
 from moldau.core.log.segment_list import Sizes, lost_segments
+from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
 

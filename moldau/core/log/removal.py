@@ -9,13 +9,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, remove_tree, unlink_all
 from moldau.core.base.workers import Worker
-from moldau.core.log.closing import remove_tree
-from moldau.core.log.cutting import unlink_all
+from moldau.core.log.fencing import FencedFiles, unless_gone
+from moldau.core.log.names import DELETED_SUFFIX, START_OFFSETS_FILE, segment_paths, snapshot_path
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.points import NEVER
+from moldau.core.log.segment import Segment
 
 logger = logging.getLogger(__name__)
 
@@ -59,3 +62,60 @@ class Removals:
 def _removed(_: object, failure: BaseException | None) -> None:
     if failure is not None:
         logger.warning("deleted files are still there, the next start removes them: %s", failure)
+
+
+class Shortening(NamedTuple):
+    """A log begins later: the files that go, and what an emptied one goes on with."""
+
+    files: FencedFiles
+    paths: list[str]
+    delay_ms: int
+    fresh: str | None  # the file of the new, empty segment
+    snapshot: tuple[str, bytes] | None  # the producers at its beginning
+
+    @classmethod
+    def of(cls, log: PartitionLog, gone: Sequence[Segment]) -> Shortening:
+        paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
+        first = log.segments[0]
+        if not gone or first.size or len(log.segments) > 1:
+            return cls(log.worker_files, paths, log.config.file_delete_delay_ms, None, None)
+        snapshot = next((content for offset, content in log.snapshots if offset == first.base_offset), None)
+        producers = None if snapshot is None else (snapshot_path(log.directory, first.base_offset), snapshot)
+        return cls(log.worker_files, paths, log.config.file_delete_delay_ms, first.path(), producers)
+
+
+def shorten(files: Files, root: str, start_offsets: bytes, logs: Sequence[Shortening]) -> list[tuple[int, list[str]]]:
+    """Logs begin later: say so on the disk, then put the files nobody reads any more aside. Raises OSError.
+
+    Returns the files' new paths, with the time each group is to be kept. Where a log was emptied, the file it goes
+    on with is there first, so that its offsets never begin again.
+    """
+    for each in logs:
+        if each.fresh is not None:
+            with unless_gone:
+                _begin_again(each.files, each.fresh, each.snapshot)
+    files.write_file(f"{root}/{START_OFFSETS_FILE}", start_offsets)
+    aside: list[tuple[int, list[str]]] = []
+    for each in logs:
+        if not each.paths:
+            continue
+        with unless_gone:
+            aside.append((each.delay_ms, put_aside(each.files, each.paths)))
+    return aside
+
+
+def _begin_again(files: Files, fresh: str, snapshot: tuple[str, bytes] | None) -> None:
+    files.close(files.open_append(fresh))
+    if snapshot is not None:
+        files.write_file(*snapshot)
+    files.sync_directory(fresh[: fresh.rindex("/")])
+
+
+def put_aside(files: Files, paths: Sequence[str]) -> list[str]:
+    """Give the files that are there the name under which they wait for their removal; the new paths. Raises OSError."""
+    renamed: list[str] = []
+    for path in paths:
+        if files.exists(path):
+            files.rename(path, path + DELETED_SUFFIX)
+            renamed.append(path + DELETED_SUFFIX)
+    return renamed

@@ -23,11 +23,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX
 from moldau.core.base.workers import Worker
-from moldau.core.log.closing import put_aside
-from moldau.core.log.cutting import segment_paths, unlink_all
 from moldau.core.log.headers import BatchScan
 from moldau.core.log.names import (
     CLEANED_SUFFIX,
@@ -36,9 +34,10 @@ from moldau.core.log.names import (
     SWAP_SUFFIX,
     parse_segment_file,
     segment_file,
+    segment_paths,
 )
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.removal import Removals
+from moldau.core.log.removal import Removals, put_aside
 from moldau.core.log.segment import Segment
 
 logger = logging.getLogger(__name__)

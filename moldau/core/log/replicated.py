@@ -6,20 +6,13 @@ are taken over. What is checked is that the bytes are whole and follow the end o
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import google_crc32c
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.files import Buffer
-from moldau.core.log import transactions
 from moldau.core.log.headers import Header
-from moldau.core.log.producers import ProducerStates
-from moldau.core.log.segment import Segment
-from moldau.core.protocol.batch import CONTROL, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, TRANSACTIONAL
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
 
 
 def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> Refusal | None:
@@ -55,22 +48,6 @@ def first_offsets(records: Buffer) -> tuple[int, int] | None:
         return None
     header = HEADER.unpack_from(records)
     return header[0], header[0] + header[6]
-
-
-def learn(producers: ProducerStates, segment: Segment, header: Header, tail: bytes) -> None:
-    """Take over what a batch, about to lie in `segment`, says of its producer; it can be taken back."""
-    offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
-    state = producers.state(producer_id)
-    if not attributes & (CONTROL | TRANSACTIONAL):
-        producers.undo.append((producer_id, state, False))
-        producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
-        return
-    producers.undo.append((producer_id, state, producers.transactions.get(producer_id)))
-    if attributes & CONTROL:
-        transactions.learn_marker(producers, segment, header, tail[HEADER_SIZE - CRC_FROM :])
-    else:
-        producers.replay_begun(producer_id, epoch, offset, timestamp)
-        producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
 def _corrupt(log: PartitionLog, offset: int, why: str) -> Refusal:

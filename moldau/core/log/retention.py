@@ -19,7 +19,8 @@ from datetime import UTC, datetime
 
 from moldau.core.base.options import MS_PER_HOUR
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import NO_TIMESTAMP, Segment
+from moldau.core.log.segment import Segment
+from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
 

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from moldau.core.base.files import Buffer, Files
+from moldau.core.base.files import Buffer, Files, OpenFile
 from moldau.core.base.options import KIB
-from moldau.core.log.segment import OpenFile
 
 ROOM_BYTES = 256 * KIB
 SMALL_BYTES = 16 * KIB  # a larger write takes longer than what is won

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 from moldau.core.base.files import Files
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.partition_log import PartitionLog
 
 logger = logging.getLogger(__name__)
 

@@ -7,11 +7,10 @@ Lives here: counted handles, and what is known of one segment. Which segment a b
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 import google_crc32c
 
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, OpenFile
 from moldau.core.log.aborted import AbortedIndex
 from moldau.core.log.config import LogConfig
 from moldau.core.log.damage import DamagedSegment
@@ -25,33 +24,10 @@ from moldau.core.log.names import (
     segment_file,
 )
 from moldau.core.log.proving import Proof, Unproven
-from moldau.core.protocol.batch import HEADER, HEADER_SIZE, MAGIC
-
-if TYPE_CHECKING:
-    from moldau.core.log.room import Room
+from moldau.core.log.room import Room
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, MAGIC, NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
-
-NO_TIMESTAMP = -1
-
-
-class OpenFile:
-    """A handle that closes when its last holder lets go: slow readers keep deleted segments readable."""
-
-    __slots__ = ("_files", "handle", "references")
-
-    def __init__(self, files: Files, handle: int) -> None:
-        self._files = files
-        self.handle = handle
-        self.references = 1
-
-    def retain(self) -> None:
-        self.references += 1
-
-    def release(self) -> None:
-        self.references -= 1
-        if self.references == 0:
-            self._files.close(self.handle)
 
 
 class FileSlice:

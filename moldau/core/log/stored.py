@@ -13,13 +13,13 @@ from contextlib import contextmanager, suppress
 import google_crc32c
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, OpenFile
 from moldau.core.log.damage import Damage, DamagedSegment, Kind, save_damage
 from moldau.core.log.epochs import LeaderEpochs
 from moldau.core.log.headers import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, PREFIX
 from moldau.core.log.names import DAMAGE_FILE
 from moldau.core.log.proving import Proof, Unproven
-from moldau.core.log.segment import FileSlice, OpenFile, Segment
+from moldau.core.log.segment import FileSlice, Segment
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM
 
 # Where a batch begins: the segment and the position in its file.

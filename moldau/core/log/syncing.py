@@ -18,23 +18,20 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, OpenFile
 from moldau.core.base.sync_method import SyncMethod, choose
 from moldau.core.base.workers import InlineWorker, Worker
 from moldau.core.log.checkpoints import encode_epochs, encode_partition_metadata, replace_unsynced
 from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.fencing import unless_gone
 from moldau.core.log.names import EPOCHS_FILE, PARTITION_FILE
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.reserve import DISK_FULL
-from moldau.core.log.segment import OpenFile
 from moldau.core.log.solitude import Solitude
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import PartitionLog
-    from moldau.core.log.stored import Place
+from moldau.core.log.stored import Place
 
 logger = logging.getLogger(__name__)
 
@@ -89,7 +86,7 @@ class SyncRounds:
         self._worker = worker
         self._root = root
         self._root_handle = root_handle
-        self.by_filesystem_at = filesystem_threshold(files, config, root)
+        self.by_filesystem_at = sync_method(files, config, root).files_max
         self.others: SyncRounds | None = None  # the directory's other set
         self._wanted: dict[PartitionLog, None] = {}
         self.running: list[_Covered] | None = None
@@ -313,11 +310,6 @@ def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
         asked=config.sync_method,
         files_max=config.sync_files_max,
     )
-
-
-def filesystem_threshold(files: Files, config: DirectoryConfig, root: str = "/") -> int:
-    """Beyond how many files the file system is synced as a whole."""
-    return sync_method(files, config, root).files_max
 
 
 def _nothing() -> None:

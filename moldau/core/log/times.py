@@ -20,9 +20,9 @@ from moldau.core.log.headers import (
     BatchScan,
     Header,
 )
-from moldau.core.log.segment import NO_TIMESTAMP, Segment
+from moldau.core.log.segment import Segment
 from moldau.core.log.stored import StoredLog
-from moldau.core.protocol.batch import APPEND_TIME, RecordBatch
+from moldau.core.protocol.batch import APPEND_TIME, NO_TIMESTAMP, RecordBatch
 
 logger = logging.getLogger(__name__)
 

@@ -12,7 +12,8 @@ from collections.abc import Callable
 
 from moldau.core.base.errors import CorruptData, Refusal
 from moldau.core.base.files import Buffer, Files
-from moldau.core.log.cleaning.transactions import ABORT, COMMIT, AbortedTransaction, marker_type
+from moldau.core.log.aborted import AbortedTransaction
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT, marker_type
 from moldau.core.log.headers import Header
 from moldau.core.log.producers import Duplicate, Marker, ProducerStates
 from moldau.core.log.segment import FileSlice, Segment
@@ -74,6 +75,22 @@ def learn(producers: ProducerStates, segment: Segment, header: Header, content: 
     if attributes & TRANSACTIONAL:
         producers.replay_begun(producer_id, epoch, offset, timestamp)
     producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
+
+
+def learn_replicated(producers: ProducerStates, segment: Segment, header: Header, tail: bytes) -> None:
+    """Take over what a batch, about to lie in `segment`, says of its producer; it can be taken back."""
+    offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
+    state = producers.state(producer_id)
+    if not attributes & (CONTROL | TRANSACTIONAL):
+        producers.undo.append((producer_id, state, False))
+        producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
+        return
+    producers.undo.append((producer_id, state, producers.transactions.get(producer_id)))
+    if attributes & CONTROL:
+        learn_marker(producers, segment, header, tail[HEADER_SIZE - CRC_FROM :])
+    else:
+        producers.replay_begun(producer_id, epoch, offset, timestamp)
+        producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
 def learn_marker(producers: ProducerStates, segment: Segment, header: Header, content: bytes) -> None:

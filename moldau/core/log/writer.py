@@ -13,26 +13,23 @@ import errno
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, OpenFile
 from moldau.core.base.options import MIB
 from moldau.core.base.workers import Worker
 from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.fencing import disk_is_lost
 from moldau.core.log.names import METADATA_TOPIC
+from moldau.core.log.partition_log import Newest, PartitionLog
 from moldau.core.log.points import Exposure
 from moldau.core.log.reserve import DISK_FULL, Reserve
 from moldau.core.log.room import SMALL_BYTES
 from moldau.core.log.rooms import Rooms
 from moldau.core.log.run import CutFailed, Hold, Run, cut_back, write_run
-
-if TYPE_CHECKING:
-    from moldau.core.log.partition_log import Newest, PartitionLog
-    from moldau.core.log.segment import OpenFile, Segment
-    from moldau.core.log.syncing import SyncRounds
+from moldau.core.log.segment import Segment
+from moldau.core.log.syncing import SyncRounds
 
 logger = logging.getLogger(__name__)
 

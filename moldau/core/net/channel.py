@@ -20,7 +20,8 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB, MIB
 from moldau.core.net.links import LinkFailure, Outcome
 from moldau.core.protocol import single_fetch
-from moldau.core.protocol.codec import CannotEncode, decoder, encoder
+from moldau.core.protocol.codec import decoder, encoder
+from moldau.core.protocol.compile_encoder import CannotEncode
 from moldau.core.protocol.framing import parse_response_header, request_frame
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.registry import APIS, Api

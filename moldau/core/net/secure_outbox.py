@@ -202,7 +202,3 @@ def _read(chunk: Slice, position: int, room: memoryview) -> int:
     if not got:
         raise OSError("a slice reaches past the end of its file")
     return got
-
-
-# Its older name, for programs that use it.
-Way = Encryptor

@@ -336,8 +336,3 @@ class Acceptor(asyncio.Protocol):
         if taken is not None:
             taken.setblocking(False)
             self._take(taken)
-
-
-# Older names, for programs that use them.
-Door = Acceptor
-Settled = HandshakeEnded

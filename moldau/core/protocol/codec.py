@@ -17,11 +17,9 @@ from typing import Any, TypeVar, cast
 
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.protocol.compile_decoder import DecoderSource
-from moldau.core.protocol.compile_encoder import CannotEncode, EncoderSource
+from moldau.core.protocol.compile_encoder import EncoderSource
 from moldau.core.protocol.primitives import Buffer
 from moldau.core.protocol.schema import schema_of
-
-__all__ = ["CannotEncode", "chunk_encoder", "decoder", "encoder"]
 
 T = TypeVar("T")
 

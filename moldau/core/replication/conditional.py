@@ -19,11 +19,10 @@ from moldau.core.log.cleaning.transactions import COMMIT, marker_type
 from moldau.core.log.headers import ATTRIBUTES, PRODUCER_ID
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producers import SEQUENCE_MASK, Duplicate
-from moldau.core.log.segment import NO_TIMESTAMP
 from moldau.core.log.versions.claims import claims_of
 from moldau.core.log.versions.index import NO_PRODUCER
 from moldau.core.log.versions.keeping import InBackground
-from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, TRANSACTIONAL
+from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, NO_TIMESTAMP, TRANSACTIONAL
 from moldau.core.replication.standby import Standby
 
 log = logging.getLogger("moldau.replication")

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.log.aborted import AbortedIndex
-from moldau.core.log.cleaning.transactions import ENTRY, AbortedTransaction, encode_aborted
+from moldau.core.log.aborted import ENTRY, AbortedIndex, AbortedTransaction, encode_aborted
 from moldau.core.log.index import OffsetIndex
 from tests.support.memory_files import MemoryFiles
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.core.base.files import OpenFile
 from moldau.core.log.copying import Arrival, HalfMoved, Piece, Round, SmallFile, arrive, copy
-from moldau.core.log.segment import OpenFile
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from moldau.core.base.files import unlink_all
 from moldau.core.log.config import LogConfig
-from moldau.core.log.cutting import cut_files, segment_paths, unlink_all
+from moldau.core.log.cutting import cut_files
+from moldau.core.log.names import segment_paths
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log_rig import Rig, append
 from tests.support.memory_files import MemoryFiles

@@ -7,12 +7,10 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import OsFiles
-from moldau.core.log.closing import remove_tree
+from moldau.core.base.files import OsFiles, remove_tree, unlink_all
 from moldau.core.log.config import LogConfig
-from moldau.core.log.cutting import segment_paths, unlink_all
 from moldau.core.log.damage import Kind, load_damage, missing
-from moldau.core.log.names import DAMAGE_FILE, segment_file
+from moldau.core.log.names import DAMAGE_FILE, segment_file, segment_paths
 from moldau.core.offline.partitions import check, mend
 from tests.support.log_rig import Rig, append, stored
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import Files
-from moldau.core.log.fencing import FencedFiles, FilesGone, disk_is_lost, unless_gone, write_all
+from moldau.core.base.files import Files, write_all
+from moldau.core.log.fencing import FencedFiles, FilesGone, disk_is_lost, unless_gone
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 # Every call of `Files` that names a path, with arguments that work.

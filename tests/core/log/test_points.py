@@ -9,8 +9,8 @@ import pytest
 from moldau.core.base.options import MIB
 from moldau.core.log.checkpoints import decode_offsets, encode_offsets
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
-from moldau.core.log.names import RECOVERY_POINTS_FILE, WRITTEN_POINTS_FILE
-from moldau.core.log.points import encode_written_points, read_written_points, snapshot_path
+from moldau.core.log.names import RECOVERY_POINTS_FILE, WRITTEN_POINTS_FILE, snapshot_path
+from moldau.core.log.points import encode_written_points, read_written_points
 from tests.support.log_batches import Sender
 from tests.support.log_rig import ROOT, Rig, append, stored
 from tests.support.memory_files import MemoryFiles

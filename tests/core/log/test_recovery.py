@@ -11,8 +11,8 @@ from moldau.core.base.errors import StorageError
 from moldau.core.log import names
 from moldau.core.log.checkpoints import encode_offsets
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
+from moldau.core.log.names import snapshot_path
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.points import snapshot_path
 from moldau.core.log.producers import ProducerStates
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch

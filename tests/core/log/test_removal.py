@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import errno
+from typing import Any
+
 import pytest
 
 from moldau.core.base.clock import ManualClock
-from moldau.core.log.removal import Removals
+from moldau.core.base.files import Files, remove_tree
+from moldau.core.log import names
+from moldau.core.log.fencing import FencedFiles
+from moldau.core.log.removal import Removals, Shortening, shorten
 from tests.support.log_rig import ManualWorker
-from tests.support.memory_files import MemoryFiles
+from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 
 def test_each_goes_when_its_time_has_come(caplog: pytest.LogCaptureFixture) -> None:
@@ -33,3 +39,58 @@ def test_each_goes_when_its_time_has_come(caplog: pytest.LogCaptureFixture) -> N
     worker.run()
     assert (files.list("/d"), len(removals)) == (["b"], 0)
     assert "the next start removes them" in caplog.text
+
+
+def shortening(files: Files, **changes: Any) -> Shortening:
+    return Shortening(FencedFiles(files), ["/d/segment", "/d/never"], 5, None, None)._replace(**changes)
+
+
+def test_start_offsets_are_on_the_disk_before_files_go() -> None:
+    files = FaultyFiles(MemoryFiles())
+    files.make_directory("/d")
+    files.write_file("/d/segment", b"x")
+    files.fail("write_file", OSError(errno.EIO, "broken"))
+    with pytest.raises(OSError, match="broken"):
+        shorten(files, "/d", b"starts", [shortening(files)])
+    assert files.exists("/d/segment")
+    assert shorten(files, "/d", b"starts", [shortening(files)]) == [(5, ["/d/segment.deleted"])]
+    assert files.list("/d") == [names.START_OFFSETS_FILE, "segment.deleted"]
+
+
+def test_an_emptied_log_has_the_file_it_goes_on_with_before_the_others_go() -> None:
+    files = FaultyFiles(MemoryFiles())
+    files.make_directory("/d")
+    files.write_file("/d/segment", b"x")
+    files.fail("rename", OSError(errno.EIO, "broken"))
+    emptied = shortening(files, fresh="/d/fresh", snapshot=("/d/snapshot", b"producers"))
+    with pytest.raises(OSError, match="broken"):
+        shorten(files, "/d", b"starts", [emptied])
+    assert "segment" in files.list("/d")
+    assert shorten(files, "/d", b"starts", [emptied, shortening(files, paths=[])]) == [(5, ["/d/segment.deleted"])]
+    assert files.read_file("/d/fresh") == b""
+    assert files.read_file("/d/snapshot") == b"producers"
+
+
+def test_a_log_that_was_deleted_meanwhile_is_left_alone() -> None:
+    """Its directory has another name by now; one with its old name belongs to a topic that was made again."""
+    files = FaultyFiles(MemoryFiles())
+    files.make_directory("/d")
+    files.write_file("/d/segment", b"another's")
+    deleted = shortening(files, fresh="/d/fresh")
+    deleted.files.fence()
+    assert shorten(files, "/d", b"starts", [deleted]) == []
+    assert files.list("/d") == [names.START_OFFSETS_FILE, "segment"]
+    assert shorten(files, "/d", b"starts", [deleted, shortening(files)]) == [(5, ["/d/segment.deleted"])]
+
+    missing = shortening(files, fresh="/gone/fresh")
+    with pytest.raises(FileNotFoundError):
+        shorten(files, "/d", b"starts", [missing])
+
+
+def test_a_tree_is_removed() -> None:
+    files = MemoryFiles()
+    files.make_directory("/d/inner/deep")
+    files.write_file("/d/a", b"")
+    files.write_file("/d/inner/deep/b", b"")
+    remove_tree(files, "/d")
+    assert files.list("/") == []

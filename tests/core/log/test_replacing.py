@@ -7,8 +7,14 @@ import errno
 import pytest
 
 from moldau.core.log.config import LogConfig
-from moldau.core.log.cutting import segment_paths
-from moldau.core.log.names import CLEANED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, TIME_INDEX_SUFFIX, segment_file
+from moldau.core.log.names import (
+    CLEANED_SUFFIX,
+    INDEX_SUFFIX,
+    LOG_SUFFIX,
+    TIME_INDEX_SUFFIX,
+    segment_file,
+    segment_paths,
+)
 from moldau.core.log.segment import Segment
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import TIMESTAMP, make_batch

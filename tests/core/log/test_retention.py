@@ -10,7 +10,7 @@ from moldau.core.base.errors import InvariantBroken
 from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.retention import FAR_MS, NAMED, SLICE, Retention, retain
-from moldau.core.log.segment import NO_TIMESTAMP
+from moldau.core.protocol.batch import NO_TIMESTAMP
 from tests.support.fuse import Fuse, Stop
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log_rig import ROOT, Heard, Rig, append, stored

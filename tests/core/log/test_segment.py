@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import OpenFile
 from moldau.core.log.config import LogConfig
-from moldau.core.log.segment import FileSlice, OpenFile, Segment
+from moldau.core.log.segment import FileSlice, Segment
 from tests.support.log_batches import TIMESTAMP, make_batch
 from tests.support.memory_files import MemoryFiles
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from moldau.core.log.cutting import segment_paths, unlink_all
+from moldau.core.base.files import unlink_all
 from moldau.core.log.damage import Kind, missing
-from moldau.core.log.names import RECOVERY_POINTS_FILE, SEGMENTS_FILE
+from moldau.core.log.names import RECOVERY_POINTS_FILE, SEGMENTS_FILE, segment_paths
 from moldau.core.log.segment_list import encode_segment_list, lost_segments, take_segment_list
 from tests.support.compactor import Compactor
 from tests.support.log_rig import ROOT

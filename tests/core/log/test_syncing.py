@@ -13,7 +13,7 @@ from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
 from moldau.core.log.names import WRITTEN_POINTS_FILE
 from moldau.core.log.solitude import ROUNDS, Solitude
-from moldau.core.log.syncing import GATHER_MAX, GATHER_MS, GATHER_TURNS, SyncPlan, filesystem_threshold, run_plan
+from moldau.core.log.syncing import GATHER_MAX, GATHER_MS, GATHER_TURNS, SyncPlan, run_plan, sync_method
 from tests.support.log_batches import make_batch
 from tests.support.log_rig import ROOT, TOPIC_ID, Heard, ManualWorker, Rig, append, stored
 from tests.support.memory_files import FaultyFiles, MemoryFiles
@@ -115,7 +115,7 @@ def test_few_files_are_synced_one_by_one() -> None:
 def test_methods(method: str, reports: bool, many: bool) -> None:
     files = MemoryFiles()
     files.filesystem_sync_reports_errors = lambda: reports  # type: ignore[method-assign]
-    assert (filesystem_threshold(files, DirectoryConfig(sync_method=method)) < 5) == many
+    assert (sync_method(files, DirectoryConfig(sync_method=method), "/").files_max < 5) == many
 
 
 def test_syncfs_is_not_used_where_it_may_not_report(caplog: pytest.LogCaptureFixture) -> None:

@@ -8,7 +8,8 @@ import random
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.cleaning.transactions import ABORT, COMMIT, AbortedTransaction, marker_type
+from moldau.core.log.aborted import AbortedTransaction
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT, marker_type
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
 from moldau.core.log.names import TRANSACTION_INDEX_SUFFIX, WRITTEN_POINTS_FILE, segment_file
 from moldau.core.log.partition_log import PartitionLog

@@ -403,3 +403,12 @@ def test_a_disk_that_fails_a_deleted_log_is_noticed() -> None:
     rig.files.fail("writev", OSError(errno.EIO, "broken"))
     rig.settle()
     assert "broken" in rig.directory.problem
+
+
+def test_a_log_that_is_marked_twice_in_one_turn_is_written_once() -> None:
+    rig = Rig()
+    log = rig.log()
+    append(log, [b"v"])
+    rig.directory.writer.touched(log)
+    rig.turn()
+    assert rig.files.calls["writev"] == 1

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import remove_tree, unlink_all
 from moldau.core.log import names
-from moldau.core.log.closing import remove_tree
-from moldau.core.log.cutting import segment_paths, unlink_all
+from moldau.core.log.names import segment_paths
 from moldau.core.protocol.batch import Record, build_batch
 from tests.support.cluster_simulation import World
 from tests.support.virtual_clients import TOPIC, Client

@@ -17,7 +17,8 @@ from typing import NamedTuple
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import NO_TIMESTAMP, Segment
+from moldau.core.log.segment import Segment
+from moldau.core.protocol.batch import NO_TIMESTAMP
 
 
 class Dirt(NamedTuple):

@@ -7,9 +7,9 @@ their names, once `finish` returns. What never lives here: which batches stay.
 
 from __future__ import annotations
 
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, write_all
 from moldau.core.base.options import MIB
-from moldau.core.log.cleaning.transactions import AbortedTransaction, encode_aborted
+from moldau.core.log.aborted import AbortedTransaction, encode_aborted
 from moldau.core.log.index import OffsetIndex, TimeIndex
 from moldau.core.log.names import (
     CLEANED_SUFFIX,
@@ -95,7 +95,7 @@ class CleanedSegment:
     def _write(self) -> int:
         content, self._pieces, self._pending = b"".join(self._pieces), [], 0
         position = self.size - len(content)
-        self._write_at(self._handle, content, position)
+        write_all(self._files, self._handle, content, position)
         self._unsynced += len(content)
         if self._unsynced >= SYNC_BYTES:
             self._files.sync_data(self._handle)
@@ -105,17 +105,10 @@ class CleanedSegment:
     def _write_small(self, suffix: str, content: bytes) -> None:
         handle = self._files.open_write(self._path(suffix))
         try:
-            self._write_at(handle, content, 0)
+            write_all(self._files, handle, content, 0)
             self._files.sync_data(handle)
         finally:
             self._files.close(handle)
-
-    def _write_at(self, handle: int, content: bytes, position: int) -> None:
-        view = memoryview(content)
-        while view:
-            written = self._files.pwrite(handle, view, position)
-            view = view[written:]
-            position += written
 
     def _path(self, suffix: str) -> str:
         return f"{self._directory}/{segment_file(self._base_offset, suffix)}{CLEANED_SUFFIX}"

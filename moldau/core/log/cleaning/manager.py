@@ -22,7 +22,7 @@ from itertools import pairwise
 from typing import NamedTuple, Protocol
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX, MIB
 from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.checkpoints import encode_offsets
@@ -30,7 +30,6 @@ from moldau.core.log.cleaning.batches import LastRecord
 from moldau.core.log.cleaning.choice import Dirt, Found, dirt_of, in_turn, is_due
 from moldau.core.log.cleaning.grouping import SourceSegment
 from moldau.core.log.cleaning.job import Failed, GroupDone, Job, Report, RoundDone
-from moldau.core.log.cutting import unlink_all
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.fencing import FilesGone
 from moldau.core.log.names import CLEANED_SUFFIX, CLEANER_OFFSETS_FILE, METADATA_TOPIC

@@ -16,12 +16,13 @@ from collections.abc import Callable, Iterator
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.base.options import KIB
+from moldau.core.log.aborted import AbortedTransaction, decode_aborted
 from moldau.core.log.cleaning.batches import Rules, clean_batch, follow_batch, index_batch
 from moldau.core.log.cleaning.cleaned import CleanedSegment
 from moldau.core.log.cleaning.grouping import SourceSegment, grouped
 from moldau.core.log.cleaning.job import GroupDone, Job, Report, RoundDone
 from moldau.core.log.cleaning.offset_map import OffsetMap
-from moldau.core.log.cleaning.transactions import AbortedTransaction, Transactions, decode_aborted
+from moldau.core.log.cleaning.transactions import Transactions
 from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, Header
 from moldau.core.log.names import LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX, segment_file

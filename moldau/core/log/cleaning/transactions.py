@@ -10,48 +10,15 @@ lives here: the walk, and the delete horizon of a marker.
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Iterable
 from heapq import heapify, heappop
-from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.log.aborted import AbortedTransaction
 from moldau.core.log.cleaning.split import split
-
-ENTRY = struct.Struct(">hqqqq")
-VERSION = 0
 
 ABORT = 0
 COMMIT = 1
-
-
-class AbortedTransaction(NamedTuple):
-    """One entry. `last_offset` is its marker's."""
-
-    first_offset: int
-    producer_id: int
-    last_offset: int
-    last_stable_offset: int
-
-
-def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
-    """The content of a .txnindex file."""
-    return b"".join(
-        ENTRY.pack(VERSION, each.producer_id, each.first_offset, each.last_offset, each.last_stable_offset)
-        for each in entries
-    )
-
-
-def decode_aborted(content: bytes) -> list[AbortedTransaction]:
-    """Raises CorruptData."""
-    if len(content) % ENTRY.size:
-        raise CorruptData("an index of aborted transactions does not end with an entry")
-    found: list[AbortedTransaction] = []
-    for version, producer_id, first, last, stable in ENTRY.iter_unpack(content):
-        if version > VERSION:
-            raise CorruptData(f"an index of aborted transactions has version {version}; only {VERSION} is known")
-        found.append(AbortedTransaction(first, producer_id, last, stable))
-    return found
 
 
 def marker_type(data: bytes) -> int | None:

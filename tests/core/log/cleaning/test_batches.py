@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.log.aborted import AbortedTransaction
 from moldau.core.log.cleaning.batches import (
     Cleaned,
     LastRecord,
@@ -17,7 +18,7 @@ from moldau.core.log.cleaning.batches import (
 )
 from moldau.core.log.cleaning.offset_map import OffsetMap
 from moldau.core.log.cleaning.split import MOST
-from moldau.core.log.cleaning.transactions import ABORT, COMMIT, AbortedTransaction, Transactions
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT, Transactions
 from moldau.core.protocol.batch import (
     APPEND_TIME,
     CODEC_MASK,

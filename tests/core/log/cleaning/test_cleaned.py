@@ -7,8 +7,8 @@ from itertools import pairwise
 
 import pytest
 
+from moldau.core.log.aborted import AbortedTransaction, decode_aborted
 from moldau.core.log.cleaning.cleaned import SYNC_BYTES, CleanedSegment
-from moldau.core.log.cleaning.transactions import AbortedTransaction, decode_aborted
 from moldau.core.log.index import OffsetIndex, TimeIndex
 from moldau.core.log.names import CLEANED_SUFFIX
 from moldau.core.protocol.batch import RecordBatch

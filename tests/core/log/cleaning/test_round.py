@@ -9,11 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.log.aborted import AbortedTransaction, decode_aborted, encode_aborted
 from moldau.core.log.cleaning.batches import LastRecord
 from moldau.core.log.cleaning.job import GroupDone, RoundDone
 from moldau.core.log.cleaning.offset_map import SLOT_BYTES, SLOTS_MIN
 from moldau.core.log.cleaning.round import Round
-from moldau.core.log.cleaning.transactions import ABORT, COMMIT, AbortedTransaction, decode_aborted, encode_aborted
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT
 from moldau.core.log.index import OffsetIndex
 from moldau.core.log.names import INDEX_SUFFIX, LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX
 from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batch, read_batches

@@ -5,15 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.log.cleaning.transactions import (
-    ABORT,
-    COMMIT,
-    AbortedTransaction,
-    Transactions,
-    decode_aborted,
-    encode_aborted,
-    marker_type,
-)
+from moldau.core.log.aborted import AbortedTransaction, decode_aborted, encode_aborted
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT, Transactions, marker_type
 from moldau.core.protocol.batch import HEADER_SIZE, Record, build_batch
 
 FIRST = AbortedTransaction(10, 7, 20, 15)
