@@ -1,1 +1,1 @@
-"""What every layer stands on: clock, files, errors, ids, options, pending answers."""
+"""The base of all layers: clock, files, errors, ids, options and pending responses."""

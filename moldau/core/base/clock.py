@@ -10,13 +10,13 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """What the broker may ask about time."""
+    """Wall-clock and monotonic time."""
 
     def wall_ms(self) -> int:
         """Milliseconds since the Unix epoch; may jump."""
 
     def monotonic_ms(self) -> int:
-        """Milliseconds that never go back; the zero point means nothing."""
+        """Milliseconds since an arbitrary point; never decreases."""
 
 
 class SystemClock:
@@ -30,7 +30,7 @@ class SystemClock:
 
 
 class ManualClock:
-    """A clock that moves only when told: for tests and simulation."""
+    """A clock that only `advance` moves, for tests and simulation."""
 
     def __init__(self, wall_ms: int = 1_700_000_000_000) -> None:
         self._wall_ms = wall_ms
@@ -43,6 +43,5 @@ class ManualClock:
         return self._monotonic_ms
 
     def advance(self, ms: int) -> None:
-        """Move both clocks on by `ms`."""
         self._wall_ms += ms
         self._monotonic_ms += ms

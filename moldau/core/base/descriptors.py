@@ -1,9 +1,9 @@
-"""Who may have how many of the process's descriptors, so that no one takes the last one from the others.
+"""Divides the process's file descriptors between connections and segments, so that neither can exhaust them.
 
-Each use stops below a number of its own; the system gives the lowest free number, so the number of a descriptor says
-how many there are. From the bottom up: everything; new connections are refused; new segments are refused, and a
-reserve is open to connections only; what is left is for connections that were accepted and not refused yet, and for
-work that must not fail, such as checkpoints.
+The kernel hands out the lowest free number, so a descriptor's number tells how many are open. As the numbers rise:
+first everything is allowed; then new connections are rejected; then new segments too, while a reserve stays open to
+connections. The rest is for connections that are accepted but not yet rejected, and for work that must not fail, such
+as checkpoints.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ import sys
 
 FILES_WANTED = 1 << 20
 ACCEPTED_AT_ONCE_MAX = 512
-FOR_SEGMENTS_MAX = 512  # connections leave so many to segments that roll
-FOR_CONNECTIONS_MAX = 4096  # segments leave so many to connections
+FOR_SEGMENTS_MAX = 512  # descriptors that connections leave for new segments
+FOR_CONNECTIONS_MAX = 4096  # descriptors that segments leave for connections
 ALWAYS_FREE_MAX = 32
-AUTOMATIC = -1  # as `reserve`: it follows from the limit
+AUTOMATIC = -1  # as `reserve`: derive it from the limit
 
 
 def allow_many_files() -> None:
-    """Raise the soft limit of open files as far as the system lets us: connections, segments and log files hold one."""
+    """Raise the soft limit on open files as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = FILES_WANTED if hard == resource.RLIM_INFINITY else min(hard, FILES_WANTED)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -28,24 +28,24 @@ def allow_many_files() -> None:
 
 
 def soft_limit() -> int:
-    """How many this process may have."""
+    """The process's current limit on open files."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return sys.maxsize if soft == resource.RLIM_INFINITY else soft
 
 
 def accepted_at_once(limit: int) -> int:
-    """How many connections may be accepted before the first of them is looked at."""
+    """How many connections may be accepted before the first of them is checked against the limit."""
     return max(1, min(ACCEPTED_AT_ONCE_MAX, limit // 8))
 
 
 def segments_below(limit: int, reserve: int = AUTOMATIC) -> int:
-    """The first number that a segment may not have."""
+    """The lowest descriptor number that a segment may not use."""
     unreserved = limit - reserved_for_connections(limit, reserve)
     return unreserved - accepted_at_once(limit) - min(ALWAYS_FREE_MAX, limit // 8)
 
 
 def connections_below(limit: int, reserve: int = AUTOMATIC) -> int:
-    """The first number that a connection may not have, except from the reserve."""
+    """The lowest descriptor number that a connection may not use, except from the reserve."""
     return segments_below(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 

@@ -1,15 +1,14 @@
-"""Kafka's error codes, and the exceptions of this code base.
+"""Kafka's error codes, and Moldau's exceptions.
 
-Expected refusals travel as values (an `ErrorCode`, or a `Refusal` where a text goes with it). Broken
-promises are exceptions: everything raised on purpose is a `MoldauError`, and only the dispatcher
-translates one to the wire.
+Expected rejections are values: an `ErrorCode`, or a `Refusal` if there is a message. Every exception that is raised on
+purpose is a `MoldauError`, and only the dispatcher translates one into a response.
 
     MoldauError
-     +-- KafkaError        carries the ErrorCode the client shall see
-     +-- ConfigError       an option that cannot be: stops the start, shown without a traceback
+     +-- KafkaError        carries the ErrorCode for the client
+     +-- ConfigError       an invalid setting: stops the start, shown without a traceback
      +-- StorageError      a directory or file that cannot be used, shown without a traceback
-     +-- CorruptData       bytes on the disk or the wire that break their format
-     +-- InvariantBroken   a bug of ours
+     +-- CorruptData       malformed bytes on the disk or the wire
+     +-- InvariantBroken   a bug in Moldau
 """
 
 from __future__ import annotations
@@ -167,9 +166,9 @@ class ErrorCode(IntEnum):
 
 
 class Refusal(NamedTuple):
-    """An expected no: Kafka's code, and the text that goes with it where the API has room for one.
+    """An expected rejection: Kafka's error code, and a message for APIs that can carry one.
 
-    `records` says which records of a batch are to blame, by their place in it, and why.
+    `records` lists the offending records of a batch as (index in the batch, reason).
     """
 
     code: ErrorCode
@@ -178,11 +177,11 @@ class Refusal(NamedTuple):
 
 
 class MoldauError(Exception):
-    """Everything we raise on purpose."""
+    """Base class of all exceptions that Moldau raises on purpose."""
 
 
 class KafkaError(MoldauError):
-    """The request cannot be served; the client sees `code`."""
+    """The request failed; the client receives `code`."""
 
     def __init__(self, code: ErrorCode, message: str | None = None) -> None:
         super().__init__(message or code.name)
@@ -191,18 +190,18 @@ class KafkaError(MoldauError):
 
 
 class ConfigError(MoldauError):
-    """An option that cannot be: the start stops and says why."""
+    """An invalid setting. It stops the start."""
 
 
 class StorageError(MoldauError):
-    """A directory or file that cannot be used: says which, and what to do."""
+    """A directory or file cannot be used. The message says which one and what to do."""
 
 
 class CorruptData(MoldauError):
-    """Bytes that break their format; `code` is what a client that sent them sees."""
+    """Malformed bytes. A client that sent them receives `code`."""
 
     code = ErrorCode.CORRUPT_MESSAGE
 
 
 class InvariantBroken(MoldauError):
-    """A bug of ours: state that must not be."""
+    """A bug in Moldau: a state that must never occur."""

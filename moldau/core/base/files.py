@@ -1,8 +1,7 @@
-"""The disk as an argument: every open, write, rename, sync and list goes through `Files`.
+"""The file system interface: every open, write, rename, sync and listing goes through `Files`.
 
-`OsFiles` is the real one. `tests/` has a memory version whose unsynced bytes can be lost or torn, and
-a wrapper that delays or fails single calls. Handles are plain ints (OS descriptors in `OsFiles`).
-Errors are OSError with errno, in every implementation.
+`OsFiles` is the real implementation. The tests have an in-memory one that can lose or tear unsynced bytes, and a
+wrapper that delays or fails single calls. Handles are plain ints, and errors are always OSError with an errno.
 """
 
 from __future__ import annotations
@@ -25,23 +24,23 @@ Buffer = bytes | bytearray | memoryview
 # writev takes at most IOV_MAX buffers a call.
 GATHER_MAX = 1024
 
-# What is written at a time where the system cannot allocate without writing.
+# The write size on systems without posix_fallocate.
 _ZEROS = 1 << 20
 
 # fcntl's struct flock: a write lock on the whole file.
 _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
-# Locks of this process that end as soon as anything here closes the file; only where there are no better ones.
+# POSIX locks, used only without OFD locks. Closing any descriptor of the file releases them.
 _process_locks: dict[tuple[int, int], int] = {}  # device and inode to handle
 
 
 class Files(Protocol):
-    """The calls the log, the checkpoints and the metadata make. Paths are absolute."""
+    """The file operations of the log, the checkpoints and the metadata. Paths are absolute."""
 
     def open_append(self, path: str) -> int:
         """Open for reading and appending, created if absent (mode 0644).
 
-        These handles stay open: the last descriptors of the process are refused to them (EMFILE).
+        These handles stay open for long, so they may not use the process's last descriptors (EMFILE).
         """
 
     def open_read(self, path: str) -> int: ...
@@ -67,22 +66,22 @@ class Files(Protocol):
         """Grow the file to `size` with zeros (indexes)."""
 
     def allocate(self, handle: int, size: int) -> None:
-        """Give the file `size` bytes of the disk, so that nobody else can have them. Its size may grow with it."""
+        """Reserve `size` bytes of disk space for the file. Its size may grow."""
 
     def sync_data(self, handle: int) -> None:
         """fdatasync."""
 
     def sync_filesystem(self, handle: int) -> None:
-        """syncfs of the file system `handle` is on."""
+        """syncfs of the file system that holds `handle`."""
 
     def sync_directory(self, path: str) -> None:
         """Make renames, creations and removals in `path` durable."""
 
     def drop_cached(self, handle: int) -> None:
-        """Ask the kernel to forget clean cached pages, so that the next read comes from the disk."""
+        """Evict clean pages from the page cache, so that the next read comes from the disk."""
 
     def read_ahead(self, handle: int, size: int, position: int) -> None:
-        """Ask the kernel to begin to read: who reads it later waits less."""
+        """Ask the kernel to prefetch a range."""
 
     def read_file(self, path: str) -> bytes: ...
 
@@ -94,7 +93,7 @@ class Files(Protocol):
     def unlink(self, path: str) -> None: ...
 
     def make_directory(self, path: str) -> None:
-        """Make `path` and its parents; an existing directory is fine."""
+        """Create `path` and its parents; an existing directory is fine."""
 
     def remove_directory(self, path: str) -> None:
         """Remove an empty directory."""
@@ -109,17 +108,16 @@ class Files(Protocol):
     def modified_ms(self, path: str) -> int: ...
 
     def space(self, path: str) -> tuple[int, int]:
-        """Bytes of the file system `path` is on: in all, and free for us."""
+        """Total and available bytes of the file system that holds `path`."""
 
     def lock(self, path: str) -> int:
         """Open `path` (created if absent) and lock it against every other process, JVMs included.
 
-        The lock lasts until the returned handle is closed. Raises BlockingIOError when another holds it, in this
-        process too.
+        The lock lasts until the handle is closed. Raises BlockingIOError if it is already held, even by this process.
         """
 
     def boot_id(self) -> str:
-        """Names this run of the operating system: while it stays, the page cache was not lost. Empty if not known."""
+        """The kernel's boot id; empty if unknown. While it is unchanged, the page cache was not lost."""
 
     def filesystem_sync_reports_errors(self) -> bool:
         """Whether the kernel lets `sync_filesystem` fail when a page could not be written (Linux 5.8 or newer)."""
@@ -133,7 +131,7 @@ class OsFiles:
 
     @property
     def makes_room(self) -> bool:
-        """Whether logs may be written in another way than by `writev`: not if a subclass has its own."""
+        """Whether logs may bypass `writev` to write into preallocated space. Not if a subclass overrides it."""
         return type(self).writev is OsFiles.writev
 
     def __init__(self) -> None:
@@ -255,7 +253,7 @@ class OsFiles:
         _refuse_second_lock(path)
         handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
-            # A JVM heeds the second one only.
+            # A JVM only respects the second lock.
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
             _lock_against_jvms(handle)
         except OSError as error:
@@ -281,7 +279,7 @@ class OsFiles:
 
 
 class OpenFile:
-    """A handle that closes when its last holder lets go: slow readers keep deleted segments readable."""
+    """A reference-counted handle. It lets slow readers finish reading a deleted segment."""
 
     __slots__ = ("_files", "handle", "references")
 
@@ -300,7 +298,7 @@ class OpenFile:
 
 
 def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
-    """Write all of `content`, however little a call takes; the position behind it. Raises OSError."""
+    """Write all of `content`, continuing after short writes, and return the end position. Raises OSError."""
     view = memoryview(content)
     while view:
         written = files.pwrite(handle, view, position)
@@ -309,14 +307,14 @@ def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
 
 
 def unlink_all(files: Files, paths: Iterable[str]) -> None:
-    """Remove the files that are there, in this order. Raises OSError."""
+    """Delete the files that exist, in the given order. Raises OSError."""
     for path in paths:
         with suppress(FileNotFoundError):
             files.unlink(path)
 
 
 def remove_tree(files: Files, path: str) -> None:
-    """Remove a directory and all that is in it. Raises OSError."""
+    """Delete a directory recursively. Raises OSError."""
     for name in files.list(path):
         inner = f"{path}/{name}"
         if files.is_directory(inner):
@@ -329,15 +327,15 @@ def remove_tree(files: Files, path: str) -> None:
 def _lock_against_jvms(handle: int) -> None:
     """Take a record lock on the whole file. Raises OSError.
 
-    A plain POSIX lock belongs to the process: it is gone as soon as anything in the process closes the same file. A
-    lock of the open file (Linux) excludes the same others and ends with `handle` only.
+    A POSIX lock is released when the process closes any descriptor of the file. An open file description (OFD) lock on
+    Linux excludes the same processes and lasts until `handle` is closed.
     """
     if hasattr(fcntl, "F_OFD_SETLK"):
         try:
             fcntl.fcntl(handle, fcntl.F_OFD_SETLK, _WHOLE_FILE)
             return
         except OSError as error:
-            if error.errno != errno.EINVAL:  # a kernel, or a sandbox in its place, that does not know them
+            if error.errno != errno.EINVAL:  # EINVAL: the kernel or sandbox has no OFD locks
                 raise
     fcntl.lockf(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
     state = os.fstat(handle)
@@ -345,7 +343,7 @@ def _lock_against_jvms(handle: int) -> None:
 
 
 def _refuse_second_lock(path: str) -> None:
-    """Find out without opening `path` whether this process holds a POSIX lock on it: closing it would end that one."""
+    """Raise if this process holds a POSIX lock on `path`. Opening and closing the file would release that lock."""
     if not _process_locks:
         return
     try:
@@ -359,4 +357,4 @@ def _refuse_second_lock(path: str) -> None:
 
 
 def _locked(path: str, code: int) -> BlockingIOError:
-    return BlockingIOError(code, "locked by another process, or by this one already", path)
+    return BlockingIOError(code, "already locked by this or another process", path)

@@ -1,7 +1,7 @@
-"""Identifiers that travel through every layer.
+"""Topic partitions and UUIDs.
 
-Uuids are 16 raw bytes everywhere inside (a dictionary key costs least that way) and Kafka's
-22-character base64 text at the edges (files, logs, CLI).
+A UUID is 16 raw bytes internally (the cheapest dictionary key), and Kafka's 22-character base64 text in files, logs and
+the CLI.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def uuid_text(uuid: bytes) -> str:
 
 
 def uuid_from_text(text: str) -> bytes:
-    """The 16 bytes behind Kafka's text form. Raises ValueError for anything else."""
+    """Parse Kafka's text form of a UUID."""
     try:
         uuid = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
     except ValueError as error:

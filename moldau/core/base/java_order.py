@@ -1,6 +1,6 @@
-"""The order in which a Java HashMap gives its keys: Kafka's answers have it wherever they list such a map.
+"""The iteration order of a Java HashMap, which Kafka's responses expose wherever they list such a map.
 
-It follows from the keys' hashes and their number. Keys that fall into one place of the table stay as they were given.
+It depends on the keys' hashes and their number. Keys in the same bucket keep their insertion order.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ _32_BITS = 0xFFFFFFFF
 
 
 def java_order(keys: Iterable[T], hash_of: Callable[[T], int], size: int = 2) -> list[T]:
-    """`keys` as a HashMap that was filled with them lists them. `size`: of its table when it was empty."""
+    """Sort `keys` as a HashMap iterates them. `size` is its initial capacity."""
     found = list(keys)
-    while len(found) > size * 3 // 4:  # it grows when it is fuller than three quarters
+    while len(found) > size * 3 // 4:  # load factor 0.75
         size *= 2
 
     def place(key: T) -> int:

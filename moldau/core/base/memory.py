@@ -1,4 +1,4 @@
-"""How memory is given back: by the allocator, and by Python's search for cycles."""
+"""Tuning of the memory allocator and of Python's garbage collector."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ MAPPED_FROM_BYTES = 8 << 20
 
 
 def keep_freed_memory(libc: Any = None) -> bool:
-    """Have glibc keep some freed memory, and take batches from it; False where there is no such setting.
+    """Make glibc keep some freed memory and reuse it for batches. Returns False without glibc.
 
-    By default each batch of a megabyte is mapped, faulted in and unmapped again: half of a broker's CPU in a bulk
-    produce, a quarter of a producer's.
+    By default each 1 MB batch is mapped, faulted in and unmapped again. That costs half of a broker's CPU in a bulk
+    produce, and a quarter of a producer's.
     """
     libc = ctypes.CDLL(None) if libc is None else libc
     if not hasattr(libc, "mallopt"):
@@ -30,7 +30,7 @@ def keep_freed_memory(libc: Any = None) -> bool:
 
 
 def collect_rarely() -> None:
-    """Look for cycles less often, and never in what is there now. Else a sink spends half of its CPU on that."""
+    """Collect less often and freeze existing objects. Otherwise a sink spends half of its CPU on collections."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)

@@ -1,4 +1,4 @@
-"""Which type of file system holds a path. Linux says so; elsewhere nobody does."""
+"""Finds the type of the file system that holds a path (Linux only)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""An answer that something else completes later.
+"""A response that is completed later.
 
-A handler returns either its answer or a `Pending`; it never awaits, so that a request costs no task. This is not a
-future: it has no loop, runs its listener in the same call that completes it, and can be abandoned when the connection
-that wants the answer goes away.
+A handler returns its response or a `Pending`. It never awaits, so a request costs no task. Unlike a future, a `Pending`
+has no loop, calls its listener synchronously, and can be abandoned when the connection closes.
 """
 
 from __future__ import annotations
@@ -12,24 +11,24 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-# About what a waiting answer of a few fields takes, in bytes of memory.
+# Approximate memory of a small waiting response, in bytes.
 WEIGHT = 1024
 
 
 class Pending(Generic[T]):
-    """Completed at most once; its one listener hears it in that call, or at once if it came late."""
+    """Completed at most once, with at most one listener."""
 
     __slots__ = ("_listener", "done", "on_abandoned", "value", "weight")
 
     def __init__(self, on_abandoned: Callable[[], None] | None = None) -> None:
-        self.weight = WEIGHT  # bytes it takes while it waits; who makes a large one says so
+        self.weight = WEIGHT  # bytes held while waiting; the creator of a large response raises it
         self.done = False
         self.value: T | None = None
         self._listener: Callable[[T], None] | None = None
         self.on_abandoned = on_abandoned
 
     def complete(self, value: T) -> None:
-        """Give the answer. A second completion, or one after `abandon`, is ignored."""
+        """Set the response. Ignored after `complete` or `abandon`."""
         if self.done:
             return
         self.done = True
@@ -41,17 +40,17 @@ class Pending(Generic[T]):
             listener(value)
 
     def then(self, listener: Callable[[T], None]) -> None:
-        """Call `listener` with the answer, now if it is there already."""
+        """Call `listener` with the response, immediately if it is already complete."""
         if self.done:
             if self.value is not None:
                 listener(self.value)
             return
         if self._listener is not None:
-            raise RuntimeError("a pending answer has one listener")
+            raise RuntimeError("a pending response can have only one listener")
         self._listener = listener
 
     def abandon(self) -> None:
-        """Nobody wants the answer any more: whoever would complete it may drop its state."""
+        """The response is no longer wanted; whatever would complete it may drop its state."""
         if self.done:
             return
         self.done = True

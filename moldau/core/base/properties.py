@@ -1,10 +1,10 @@
-"""Java properties files, as Kafka's configs and checkpoints are written. Parsing only; no file is opened here.
+"""Parser for Java properties files, the format of Kafka's configs.
 
-# comment            a line whose first character is # or ! says nothing
+# comment            a line that starts with # or ! is ignored
 key=value            the first unescaped =, : or white space ends the key
-long = one \\         a line that ends in an odd number of backslashes goes on in the next
-       two           (whose leading white space does not count)
-a\\ b\\u003dc = 1      backslash escapes: \\t \\n \\r \\f \\uXXXX, any other character stands for itself
+long = one \\         a line that ends in an odd number of backslashes continues on the next
+       two           (without its leading white space)
+a\\ b\\u003dc = 1      escapes: \\t \\n \\r \\f \\uXXXX; any other escaped character is itself
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ _BLANK = " \t\f"
 
 
 def decode_properties(content: bytes, name: str) -> str:
-    """The text of a properties file: as any text file, and Latin-1, which is Java's, where it is no UTF-8.
+    """Decode like any text file, with Java's Latin-1 as the fallback for invalid UTF-8.
 
-    `name` is for the error. Raises NotText.
+    `name` appears in the error. Raises TextDecodeError.
     """
     try:
         return decode_text(content, name)
@@ -32,7 +32,7 @@ def decode_properties(content: bytes, name: str) -> str:
 
 
 def parse_properties(text: str) -> dict[str, str]:
-    """The pairs of a properties file; of a repeated key the last. Raises ValueError for a broken \\u escape."""
+    """The key-value pairs; the last of a repeated key wins. Raises ValueError for a malformed \\u escape."""
     pairs: dict[str, str] = {}
     for line in _logical_lines(text):
         end = _key_end(line)

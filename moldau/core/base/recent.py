@@ -1,4 +1,4 @@
-"""What happened lately, for metrics: an average and a rate over the last half to whole minute. Pure."""
+"""An average and a rate over the last 30 to 60 seconds, for metrics."""
 
 from __future__ import annotations
 
@@ -6,32 +6,28 @@ WINDOW_MS = 30_000
 
 
 class Recent:
-    """Values of this window of half a minute and of the one before it, as Kafka's averages take them.
-
-    Times are milliseconds of one monotonic clock.
-    """
+    """Samples of the current and the previous 30-second window, as in Kafka. Times are monotonic milliseconds."""
 
     __slots__ = ("_before", "_count", "_sum", "_window")
 
     def __init__(self) -> None:
-        self._window = 0  # which one is the present one
+        self._window = 0  # number of the current window
         self._count, self._sum = 0, 0.0
         self._before = (0, 0.0)  # count and sum
 
     def add(self, value: float, now_ms: int) -> None:
-        """It happened now."""
         self._turn(now_ms)
         self._count += 1
         self._sum += value
 
     def average(self, now_ms: int) -> float:
-        """Of the values; 0 when there was none."""
+        """The mean of the samples, or 0 without any."""
         self._turn(now_ms)
         count = self._count + self._before[0]
         return (self._sum + self._before[1]) / count if count else 0.0
 
     def per_second(self, now_ms: int) -> float:
-        """The sum of the values, by the time that they took to come."""
+        """The sum of the samples divided by the time that the windows cover."""
         self._turn(now_ms)
         return (self._sum + self._before[1]) * 1000 / (WINDOW_MS + now_ms % WINDOW_MS)
 

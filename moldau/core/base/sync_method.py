@@ -1,10 +1,8 @@
-"""How the dirty files of a directory reach the disk: one fdatasync each, or one syncfs for all of them.
+"""Chooses how dirty files are synced: one fdatasync each, or one syncfs for all.
 
-Lives here: the choice, and its reason in words. Nothing here touches a file.
-
-syncfs is much quicker for many files, but an acknowledgement may only rest on it where it fails when a page was lost:
-on Linux since 5.8, and on file systems that write their pages themselves. An overlay answers success for pages that
-the file system below it has lost, and FUSE may never hand the call on.
+syncfs is much faster for many files, but an acknowledgement may rely on it only where it reports lost pages: on Linux
+5.8 or newer, and on file systems that write their pages themselves. overlayfs reports success for pages that the
+underlying file system lost, and FUSE may never forward the call.
 """
 
 from __future__ import annotations
@@ -14,12 +12,12 @@ from typing import NamedTuple
 SETTING = "moldau.log.sync.method"
 METHODS = ("auto", "fdatasync", "syncfs")
 TRUSTED = ("ext4", "xfs", "btrfs")
-FILES_MAX = 1  # up to so many dirty files are synced one by one, unless a setting says otherwise
+FILES_MAX = 1  # by default, up to this many dirty files are synced one by one
 NEVER = 1 << 62
 
 
 class SyncMethod(NamedTuple):
-    """More than `files_max` dirty files are synced by one syncfs; up to so many, each by its fdatasync."""
+    """Use fdatasync for up to `files_max` dirty files, and syncfs for more."""
 
     files_max: int
     reason: str
@@ -35,7 +33,7 @@ class SyncMethod(NamedTuple):
 
 
 def choose(file_system: str, *, kernel_reports: bool, asked: str = "auto", files_max: int = FILES_MAX) -> SyncMethod:
-    """`file_system`: its type, empty if not known; `kernel_reports`: syncfs fails when a page was lost."""
+    """`file_system` is the type, or empty if unknown. `kernel_reports`: syncfs fails when a page was lost."""
     if asked == "fdatasync":
         return SyncMethod(NEVER, f"{SETTING} says so")
     overruled = asked == "syncfs"

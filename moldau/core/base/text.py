@@ -1,8 +1,7 @@
-"""Text files as people and programs save them: UTF-8 with or without a byte order mark, UTF-16, UTF-32, LF or CR LF.
+"""Decodes text files: UTF-8 with or without a byte order mark, UTF-16 and UTF-32, with LF or CR LF.
 
-`decode_text` is for a file that is read whole (settings, lists of ACLs), `TextLines` for a stream or a large file.
-Both take bytes and open nothing. Without a mark, text is UTF-8; another code page cannot be told from its bytes, so
-it is refused with the line and what to do, and never guessed.
+`decode_text` decodes a whole file, `LineSplitter` a stream. Text without a mark is UTF-8. Other code pages cannot be
+detected, so they are rejected with the line number and a fix, never guessed.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ import codecs
 
 from moldau.core.base.errors import ConfigError
 
-# As long as a Kafka client lets a record be (the largest message.max.bytes of librdkafka).
+# The largest record that librdkafka allows (the maximum of message.max.bytes).
 LONGEST_LINE = 1_000_000_000
 
 # UTF-32 before UTF-16: its little-endian mark begins with the one of UTF-16.
@@ -25,11 +24,11 @@ _MARKS = (
 
 
 class NotText(ConfigError):
-    """A file that is not text in an encoding we can tell. The message names the file, the line and the next step."""
+    """A file is not text in a detectable encoding. The message names the file, the line and the fix."""
 
 
 def decode_text(content: bytes, name: str) -> str:
-    """The text of a file, its lines ending in a line feed. `name` is for the error. Raises NotText."""
+    """Decode a file and convert CR LF to LF. `name` appears in the error. Raises TextDecodeError."""
     encoding, mark = _marked(content) or (_unmarked(content), b"")
     try:
         text = content[len(mark) :].decode(encoding)
@@ -38,22 +37,22 @@ def decode_text(content: bytes, name: str) -> str:
         raise _not_text(name, before.count("\n") + 1, encoding, error) from None
     if "\0" in text:
         line = text[: text.index("\0")].count("\n") + 1
-        raise NotText(f"{name}, line {line}: a NUL character: this is not a text file; give one in UTF-8")
+        raise NotText(f"{name}, line {line}: a NUL character: this is not a text file; use a UTF-8 text file")
     return text.replace("\r\n", "\n")
 
 
 class TextLines:
-    """Bytes in, whole lines out: UTF-8, without byte order mark and line end.
+    """Splits a byte stream into UTF-8 lines, without byte order mark and line endings. Raises TextDecodeError.
 
-    What has no mark is handed on byte for byte, since a line need not be text. A CR before the line feed, or at the
-    very end, belongs to the line end. Raises NotText.
+    Input without a mark passes unchanged, since a line need not be text. A CR before an LF or at the very end is part
+    of the line ending.
     """
 
     def __init__(self, name: str, longest: int = LONGEST_LINE) -> None:
-        self.lines = 0  # handed out so far
+        self.lines = 0  # returned so far
         self._name = name
         self._longest = longest
-        self._head: bytes | None = b""  # the first bytes, until they are known to be a mark or none
+        self._head: bytes | None = b""  # buffered until it is clear whether they are a mark
         self._encoding = "utf-8"
         self._decoder: codecs.IncrementalDecoder | None = None
         self._rest: list[bytes] = []  # pieces of a line that has not ended
@@ -61,7 +60,7 @@ class TextLines:
 
     @property
     def recodes(self) -> bool:
-        """Whether the input is in another encoding, in which a line may be broken."""
+        """Whether the input is transcoded from UTF-16 or UTF-32, which can fail."""
         return self._decoder is not None
 
     def feed(self, chunk: bytes) -> list[bytes]:
@@ -84,7 +83,7 @@ class TextLines:
         return lines
 
     def _begin(self, content: bytes) -> bytes:
-        """Take the mark off the first bytes."""
+        """Strip the byte order mark."""
         self._head = None
         marked = _marked(content)
         if marked is None:
@@ -118,7 +117,9 @@ class TextLines:
     def _keep(self, piece: bytes) -> None:
         self._rest_bytes += len(piece)
         if self._rest_bytes > self._longest:
-            raise NotText(f"{self._name}, line {self.lines + 1}: longer than {self._longest} bytes, no record can be")
+            raise NotText(
+                f"{self._name}, line {self.lines + 1}: longer than {self._longest} bytes, the record size limit"
+            )
         if piece:
             self._rest.append(piece)
 
@@ -129,7 +130,7 @@ class TextLines:
 
 
 def _marked(content: bytes) -> tuple[str, bytes] | None:
-    """(encoding, byte order mark) of what begins with one."""
+    """The (encoding, byte order mark) that `content` starts with, if any."""
     return next(((encoding, mark) for mark, encoding in _MARKS if content.startswith(mark)), None)
 
 

@@ -1,8 +1,8 @@
-"""Work that must not run on the loop, as an argument.
+"""Executors for blocking calls that must not run on the event loop.
 
-Only calls that release the GIL belong on a `ThreadWorker`: a busy thread raises the loop's latency tenfold and more.
-`done` always runs on the loop, with the result or the exception. `InlineWorker` is for what the loop may wait for, and
-for tests and simulation.
+Only calls that release the GIL belong on a `ThreadExecutor`: a busy thread raises the loop's latency tenfold or more.
+`done` always runs on the loop, with the result or the exception. `InlineExecutor` is for calls that the loop may wait
+for, and for tests and simulation.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from typing import Any, Protocol
 Work = Callable[[], Any]
 Done = Callable[[Any, BaseException | None], None]
 
-ONCE = (1).to_bytes(8, sys.byteorder)  # what an eventfd is told to ring once; a pipe takes anything
+ONCE = (1).to_bytes(8, sys.byteorder)  # increments an eventfd by one; a pipe accepts any bytes
 
 
 class Worker(Protocol):
-    """Runs `work` somewhere, then `done(result, error)` on the loop."""
+    """Runs `work`, then calls `done(result, error)` on the loop."""
 
     def submit(self, work: Work, done: Done) -> None: ...
 
     def close(self) -> None:
-        """Finish what was submitted, then stop. Blocks; `done` of the last works may still be queued on the loop."""
+        """Finish all submitted work, then stop. Blocks. The last callbacks may still be queued on the loop."""
 
 
 class InlineWorker:
-    """Runs everything at once, in the caller."""
+    """Runs the work immediately in the caller's thread."""
 
     def submit(self, work: Work, done: Done) -> None:
         try:
@@ -43,16 +43,15 @@ class InlineWorker:
             done(result, None)
 
     def close(self) -> None:
-        """Nothing is ever left."""
+        """There is never unfinished work."""
 
 
 class ThreadWorker:
-    """A small pool of daemon threads that hands results back to one loop.
+    """A small pool of daemon threads that returns results to one loop.
 
-    concurrent.futures would do the same at three times the cost a hop: it makes a future, a condition and a work
-    item for each call. And a result wakes the loop by a write that lets go of the GIL, where `call_soon_threadsafe`
-    holds it: there the loop woke up only to wait for the lock (18 us from the end of a call to `done` instead of 25,
-    where the processor did not sleep meanwhile).
+    concurrent.futures costs three times as much per call: it creates a future, a condition and a work item. Results
+    wake the loop with a write that releases the GIL. `call_soon_threadsafe` holds the GIL, so the loop would wake only
+    to wait for it (25 us until `done` instead of 18, on a processor that is awake).
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, threads: int = 1) -> None:
@@ -87,7 +86,7 @@ class ThreadWorker:
         self._deliver()
 
     def _deliver(self) -> None:
-        """On the loop: what the threads have done."""
+        """Run the callbacks of finished work on the loop."""
         results = self._results
         for _ in range(len(results)):
             done, result, failure = results.popleft()
@@ -105,14 +104,14 @@ class ThreadWorker:
             except BaseException as error:  # noqa: BLE001 - handed on to `done`; the thread must live
                 failure = error
             self._results.append((done, result, failure))
-            try:  # `suppress` takes a microsecond of somebody who waits
+            try:  # `suppress` would add a microsecond of latency
                 os.write(self._ring, ONCE)
             except BlockingIOError:
-                pass  # it rings already
+                pass  # a wake-up is already pending
 
 
 def _bell() -> tuple[int, int]:
-    """Where the loop waits, and where a thread writes to wake it up."""
+    """The descriptor that the loop watches, and the one that threads write to."""
     if sys.platform == "linux":
         both = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         return both, both

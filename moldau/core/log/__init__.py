@@ -1,1 +1,1 @@
-"""The log: segments, indexes, producer states, recovery, the writer and its sync rounds."""
+"""The storage layer: partition logs and their segments, the write path, recovery, retention and compaction."""

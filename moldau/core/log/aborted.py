@@ -1,8 +1,9 @@
-"""The aborted transactions of one segment: those whose marker lies in it. Kafka's `.txnindex` file.
+"""The transaction index of a segment (`.txnindex`): the aborted transactions whose marker is in that segment.
 
-Lives here: entries in memory (all of them: a transaction is rarely aborted), and what of them the file lacks. They
-reach the file at a checkpoint, like the other indexes; recovery makes those behind the point again. The format is
-`cleaning/transactions.py`'s.
+All entries are kept in memory, as aborts are rare. They are written at checkpoints, like the other indexes, and
+recovery rebuilds those after the checkpoint. Entries are ordered by last offset:
+
+    version int16 = 0 | producer id int64 | first offset int64 | last offset int64 | last stable offset int64
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ VERSION = 0
 
 
 class AbortedTransaction(NamedTuple):
-    """One entry. `last_offset` is its marker's."""
+    """One entry. `last_offset` is the offset of the abort marker."""
 
     first_offset: int
     producer_id: int
@@ -45,18 +46,18 @@ def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
 def decode_aborted(content: bytes) -> list[AbortedTransaction]:
     """Raises CorruptData."""
     if len(content) % ENTRY.size:
-        raise CorruptData("an index of aborted transactions does not end with an entry")
+        raise CorruptData("a transaction index ends with a partial entry")
     found: list[AbortedTransaction] = []
     for version, producer_id, first, last, stable in ENTRY.iter_unpack(content):
         if version > VERSION:
-            raise CorruptData(f"an index of aborted transactions has version {version}; only {VERSION} is known")
+            raise CorruptData(f"a transaction index has version {version}; only {VERSION} is known")
         found.append(AbortedTransaction(first, producer_id, last, stable))
     return found
 
 
 _last_offset = attrgetter("last_offset")
 
-# What nearly every segment has, once for all of them. Never changed.
+# Shared by all segments without aborts. Never modified.
 _NONE: list[AbortedTransaction] = []
 
 
@@ -69,7 +70,7 @@ class AbortedIndex:
 
     def __init__(self, files: Files, beside: OffsetIndex) -> None:
         self._files = files
-        self._beside = beside  # whose file has the same name but for its suffix: a thousand paths take memory
+        self._beside = beside  # the path is derived from its path, to save memory
         self.entries = _NONE
         self.flushed = 0  # entries in the file
 
@@ -79,27 +80,27 @@ class AbortedIndex:
         return f"{name}{TRANSACTION_INDEX_SUFFIX}{suffix}"
 
     def append(self, entry: AbortedTransaction) -> None:
-        """One more; its marker is the newest."""
+        """Add an entry whose marker is newer than all others."""
         if self.entries is _NONE:
             self.entries = []
         self.entries.append(entry)
 
     def since(self, offset: int) -> list[AbortedTransaction]:
-        """Those that end at `offset` or behind it."""
+        """The entries whose marker is at or after `offset`."""
         return self.entries[bisect_left(self.entries, offset, key=_last_offset) :]
 
     def unflushed(self, below: int) -> bytes:
-        """Entries below `below` that the file lacks, as bytes for `flushed * layout.size`."""
+        """The encoded unwritten entries below the offset `below`; they belong at `flushed * layout.size`."""
         return encode_aborted(each for each in self.entries[self.flushed :] if each.last_offset < below)
 
     def mark_flushed(self, size: int) -> None:
-        """`size` bytes of what `unflushed` gave are in the file."""
+        """Record that `size` bytes from `unflushed` were written."""
         self.flushed += size // self.layout.size
 
     def load(self) -> None:
-        """Take what the file holds, as far as it can be read. Raises OSError.
+        """Load the valid entries. A crash may leave a partial entry or zeros after the checkpointed ones.
 
-        A crash may leave a part of an entry, or zeros, behind those that a checkpoint vouches for.
+        Raises OSError.
         """
         self.entries, self.flushed = _NONE, 0
         if not self._files.exists(self.path):
@@ -108,7 +109,7 @@ class AbortedIndex:
             content = self._files.read_file(self.path)
             found = decode_aborted(content[: len(content) - len(content) % ENTRY.size])
         except CorruptData as error:
-            logger.warning("%s is not used: %s", self.path, error)
+            logger.warning("ignoring %s: %s", self.path, error)
             return
         newest = 0
         for entry in found:
@@ -121,14 +122,14 @@ class AbortedIndex:
             self.trim_file()
 
     def save(self) -> None:
-        """Bring all entries to the disk. Raises OSError."""
+        """Write and sync all entries. Raises OSError."""
         self._files.write_file(self.path, encode_aborted(self.entries))
         self.flushed = len(self.entries)
 
     def trim_file(self) -> None:
-        """Cut from the file what does not belong to the index any more. Raises OSError.
+        """Truncate the file to the valid entries. Raises OSError.
 
-        Synced at once: checkpoints leave a file alone to which nothing was added, and a power loss would bring it back.
+        It syncs at once: checkpoints skip a file without new entries, so a power loss could undo the truncation.
         """
         if self._files.exists(self.path):
             handle = self._files.open_write(self.path)
@@ -139,7 +140,7 @@ class AbortedIndex:
                 self._files.close(handle)
 
     def cut(self, offset: int) -> None:
-        """Keep those that end below `offset`, in memory and in the file. Raises OSError."""
+        """Keep only the entries that end below `offset`, in memory and in the file. Raises OSError."""
         keep = bisect_left(self.entries, offset, key=_last_offset)
         self.entries = self.entries[:keep]
         if self.flushed > keep:

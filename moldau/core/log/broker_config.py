@@ -1,7 +1,4 @@
-"""What a broker sets for all of its topics and for the cleaner, by the broker's own names.
-
-Lives here: the tables only, see `config.py`.
-"""
+"""Broker-level defaults of topic configs (Kafka's config synonyms), and the log cleaner's options."""
 
 from __future__ import annotations
 
@@ -26,8 +23,8 @@ def _hours(text: str) -> str:
     return str(int(text) * MS_PER_HOUR) if int(text) >= 0 else text
 
 
-# What a broker's configuration calls the default of a topic's key: the first that is set wins. The function makes the
-# topic's unit out of the broker's (a negative number means "no bound" in every unit).
+# The broker keys for each topic config, in order of precedence, with a converter to the topic config's unit. Negative
+# numbers mean "no limit" in every unit.
 BROKER_KEYS: dict[str, tuple[tuple[str, Callable[[str], str]], ...]] = {
     "segment.bytes": (("log.segment.bytes", _same),),
     "segment.ms": (("log.roll.ms", _same), ("log.roll.hours", _hours)),
@@ -66,7 +63,7 @@ BROKER_KEYS: dict[str, tuple[tuple[str, Callable[[str], str]], ...]] = {
 
 
 def topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
-    """Topic settings out of a broker's: for each, the first of the broker's names that is given."""
+    """Translate broker settings into topic config defaults."""
     found: dict[str, str] = {}
     for key, names in BROKER_KEYS.items():
         for broker_key, to_topic in names:
@@ -76,14 +73,14 @@ def topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-# Keys of a broker that have a unit, or a default, of their own.
+# Broker keys whose unit or default differs from the topic config's.
 _OWN_ROWS = (
     Option(
         "log.retention.hours",
         "",
         int,
         168,
-        "Age in hours at which a segment goes; log.retention.ms and .minutes go first.",
+        "Retention time in hours; log.retention.ms and log.retention.minutes take precedence.",
         at_most=INT_MAX,
     ),
     Option(
@@ -91,7 +88,7 @@ _OWN_ROWS = (
         "",
         int,
         168 * 60,
-        "Age in minutes at which a segment goes; log.retention.ms goes first.",
+        "Retention time in minutes; log.retention.ms takes precedence.",
         at_most=INT_MAX,
         nullable=True,
     ),
@@ -100,7 +97,7 @@ _OWN_ROWS = (
         "",
         int,
         168,
-        "Age in hours at which a new segment begins; log.roll.ms goes first.",
+        "Age in hours at which a segment is rolled; log.roll.ms takes precedence.",
         at_least=1,
         at_most=INT_MAX,
     ),
@@ -109,7 +106,7 @@ _OWN_ROWS = (
         "",
         int,
         0,
-        "Random part taken off the age of a segment, in hours; log.roll.jitter.ms goes first.",
+        "Maximum jitter subtracted from the roll time, in hours; log.roll.jitter.ms takes precedence.",
         at_least=0,
         at_most=INT_MAX,
     ),
@@ -118,13 +115,13 @@ _OWN_ROWS = (
         "",
         int,
         LONG_MAX,
-        "The age at which records are synced where log.flush.interval.ms is not set.",
+        "The age at which records are synced if log.flush.interval.ms is not set.",
     ),
 )
 
 
 def broker_rows() -> dict[str, Option]:
-    """What a broker may set for its topics, by its own keys. Topic rows with another name, mostly."""
+    """The options for topic defaults, by broker key."""
     topic_rows = table(LogConfig)
     rows: dict[str, Option] = {row.key: row for row in _OWN_ROWS}
     for topic_key, ((broker_key, _), *others) in BROKER_KEYS.items():
@@ -137,7 +134,7 @@ def broker_rows() -> dict[str, Option]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CleanerConfig:
-    """How compaction runs, whatever the topics say. Kafka's names and defaults."""
+    """Broker-wide options of the log cleaner, with Kafka's names and defaults."""
 
     enable: bool = option("log.cleaner.enable", True, doc="Whether topics with cleanup.policy=compact are compacted.")
     threads: int = option(

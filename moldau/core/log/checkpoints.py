@@ -1,8 +1,6 @@
-"""The small text files of a log directory, in Kafka's formats: checkpoints, partition.metadata, meta.properties.
+"""Kafka's text files in a log directory: offset checkpoints, meta.properties and partition.metadata.
 
-Lives here: text in, values out and back, and how such a file is replaced. When they are written is
-`points.py`'s and `directory.py`'s business. Crash story: every file is replaced by a rename, so a reader
-sees the old or the new one; a file that breaks its format raises `CorruptData`.
+Each file is replaced by a rename, so a reader sees the old or the new version. Malformed files raise CorruptData.
 
     0                      version                 version=1                  version: 0
     2                      number of lines         node.id=1                  topic_id: vD5z7rVwQPK4Hq3q9LJ6Bw
@@ -26,7 +24,7 @@ Offsets = Mapping[tuple[str, int], int]
 
 @dataclass(frozen=True, slots=True)
 class MetaProperties:
-    """Whose directory this is."""
+    """The cluster and node that a log directory belongs to."""
 
     cluster_id: str
     node_id: int
@@ -50,7 +48,7 @@ def decode_lines(content: bytes) -> list[list[str]]:
         raise CorruptData(f"a checkpoint file has version {version}; only 0 is known")
     lines = [row.split(" ") for row in rows[2:] if row]
     if len(lines) != count:
-        raise CorruptData(f"a checkpoint file promises {count} lines and has {len(lines)}")
+        raise CorruptData(f"a checkpoint file declares {count} lines but has {len(lines)}")
     return lines
 
 
@@ -81,7 +79,7 @@ def decode_epochs(content: bytes) -> list[tuple[int, int]]:
 
 
 def encode_partition_metadata(topic_id: bytes) -> bytes:
-    """partition.metadata: which topic, across deletion and re-creation under one name."""
+    """partition.metadata: the topic id, which tells a recreated topic from a deleted one of the same name."""
     return f"version: 0\ntopic_id: {uuid_text(topic_id)}".encode()
 
 
@@ -109,7 +107,7 @@ def decode_meta_properties(content: bytes) -> MetaProperties:
     values = _pairs(content, "=")
     try:
         if values["version"] == "0":
-            raise CorruptData("the directory is of a Kafka with ZooKeeper: let Apache Kafka migrate it to KRaft first")
+            raise CorruptData("the directory is from Kafka with ZooKeeper: migrate it to KRaft with Apache Kafka first")
         if values["version"] != "1":
             raise CorruptData(f"meta.properties has version {values['version']}; only 1 is known")
         directory_id = uuid_from_text(values["directory.id"]) if "directory.id" in values else ZERO_UUID
@@ -119,12 +117,12 @@ def decode_meta_properties(content: bytes) -> MetaProperties:
 
 
 def encode_clean_shutdown(broker_epoch: int) -> bytes:
-    """.kafka_cleanshutdown: its presence says that nothing has to be scanned."""
+    """.kafka_cleanshutdown: if it exists, no recovery is needed."""
     return json.dumps({"version": 0, "brokerEpoch": broker_epoch}, separators=(",", ":")).encode()
 
 
 def decode_clean_shutdown(content: bytes) -> int:
-    """The epoch of the broker that stopped in order; -1 where it is not said."""
+    """The broker epoch at the clean shutdown, or -1 if it is not recorded."""
     try:
         epoch = json.loads(content)["brokerEpoch"]
     except (ValueError, KeyError, TypeError):
@@ -133,13 +131,13 @@ def decode_clean_shutdown(content: bytes) -> int:
 
 
 def write_at(files: Files, path: str, position: int, content: bytes) -> None:
-    """Write `content` at `position` and cut the file behind it; the file is made even for nothing."""
+    """Write `content` at `position` and truncate the file after it. Creates the file even for empty content."""
     handle = files.open_write(path)
     try:
         if content:
-            write_all(files, handle, content, position)  # a disk that fills up takes a part
+            write_all(files, handle, content, position)  # a nearly full disk causes short writes
         end = position + len(content)
-        if files.size(handle) > end:  # cutting costs as much as all the rest, even where nothing goes
+        if files.size(handle) > end:  # even a no-op truncation doubles the cost
             files.truncate(handle, end)
     finally:
         files.close(handle)
@@ -153,7 +151,7 @@ def replace_unsynced(files: Files, path: str, content: bytes) -> None:
 
 
 def replace_apart(files: Files, path: str, content: bytes) -> None:
-    """As `Files.write_file`, under a temporary name of its own: another worker may be replacing `path` too."""
+    """Like `Files.write_file`, with a different temporary name: another thread may be replacing `path` too."""
     temporary = path + APART_SUFFIX
     handle = files.open_write(temporary)
     try:

@@ -1,8 +1,4 @@
-"""What a log directory's shutdown and deletions do on a worker: nothing but files.
-
-Lives here: the last flush, whose final act is the clean-shutdown marker, what a log that begins later leaves
-behind, and removing directories. When files go is `removal.py`'s.
-"""
+"""The final writes of a clean shutdown, which end with the clean-shutdown marker. They run on a thread."""
 
 from __future__ import annotations
 
@@ -16,11 +12,11 @@ from moldau.core.log.points import Capture, PartitionPaths, sync_paths, write_ca
 
 
 class LastFlush(NamedTuple):
-    """Everything a clean end leaves behind."""
+    """Everything that a clean shutdown writes."""
 
     root: str
     captures: list[Capture]
-    unsynced: list[PartitionPaths]  # what earlier checkpoints wrote: the recovery points vouch for that too
+    unsynced: list[PartitionPaths]  # files of earlier checkpoints, which the recovery points also cover
     filesystem: int | None
     recovery_points: bytes
     start_offsets: bytes
@@ -30,7 +26,10 @@ class LastFlush(NamedTuple):
 
 
 def write_last(files: Files, last: LastFlush) -> None:
-    """Indexes and snapshots, then the points, then the marker, each on the disk before the next. Raises OSError."""
+    """Write indexes and snapshots, then the checkpoints, then the marker, syncing each before the next.
+
+    Raises OSError.
+    """
     for error in write_captures(last.captures):
         if error is not None:
             with unless_gone:
@@ -48,6 +47,6 @@ def write_last(files: Files, last: LastFlush) -> None:
 
 
 def write_offsets(files: Files, root: str, start_offsets: bytes, high_watermarks: bytes) -> None:
-    """Kafka's other two checkpoints. Raises OSError."""
+    """Write the log start offset and high watermark checkpoints. Raises OSError."""
     files.write_file(f"{root}/{names.START_OFFSETS_FILE}", start_offsets)
     files.write_file(f"{root}/{names.HIGH_WATERMARKS_FILE}", high_watermarks)

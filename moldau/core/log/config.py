@@ -1,8 +1,4 @@
-"""The options of a log (Kafka 4.3's topic configs), and of a log directory.
-
-Lives here: the tables only. How a broker names its topics' defaults is `broker_config.py`'s. Who set which value, and
-where, is core.metadata's and core.server's.
-"""
+"""Topic configs (those of Kafka 4.3 and `moldau.*`) and the options of a log directory."""
 
 from __future__ import annotations
 
@@ -51,7 +47,7 @@ def _throttled(key: str) -> Callable[[tuple[str, ...]], str | None]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogConfig:
-    """Everything a topic can set. Keys, defaults and ranges are Kafka 4.3's, and `moldau.*` ours."""
+    """The topic configs. Keys, defaults and ranges are Kafka 4.3's, except for `moldau.*`."""
 
     segment_bytes: int = option(
         "segment.bytes", GIB, at_least=MIB, at_most=INT_MAX, doc="The maximum size of a segment file in bytes."
@@ -191,13 +187,13 @@ class LogConfig:
         "message.timestamp.before.max.ms",
         LONG_MAX,
         at_least=0,
-        doc="Batches with records that are older than this are refused.",
+        doc="Batches with records that are older than this are rejected.",
     )
     message_timestamp_after_max_ms: int = option(
         "message.timestamp.after.max.ms",
         MS_PER_HOUR,
         at_least=0,
-        doc="Batches with records further in the future than this are refused.",
+        doc="Batches with records further in the future than this are rejected.",
     )
     leader_replication_throttled_replicas: tuple[str, ...] = option(
         "leader.replication.throttled.replicas",
@@ -241,8 +237,8 @@ class LogConfig:
         "moldau.durability",
         SYNCED,
         choices=(SYNCED, PAGE_CACHE),
-        doc="synced: acks=all is answered when the records are on the disk. page-cache: when they are written, as in "
-        "Kafka.",
+        doc="synced: acks=all is acknowledged when the records are synced to the disk. page-cache: when they are "
+        "written, as in Kafka.",
     )
     append_condition: str = option(
         "moldau.append.condition",
@@ -261,22 +257,21 @@ class LogConfig:
 
     @property
     def durable(self) -> bool:
-        """Whether an append counts only once it is synced."""
+        """Whether an append is committed only after it is synced."""
         return self.durability == SYNCED or self.flush_messages == 1
 
     @property
     def segment_size(self) -> int:
-        """Bytes after which a new segment begins."""
+        """The size at which a segment is rolled."""
         return self.internal_segment_bytes or self.segment_bytes
 
     @property
     def compacted(self) -> bool:
-        """Whether old records go when a newer one has their key."""
         return "compact" in self.cleanup_policy
 
     @property
     def conditional(self) -> bool:
-        """Whether records are taken only if their key is at the version before theirs."""
+        """Whether appends are conditional on the version of their key."""
         return self.append_condition == KEY_VERSION
 
     @property
@@ -287,7 +282,7 @@ class LogConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DirectoryConfig:
-    """What one log directory does by itself, whatever its topics say."""
+    """The options of a log directory, independent of its topics."""
 
     sync_method: str = option(
         SYNC_METHOD,
@@ -308,8 +303,8 @@ class DirectoryConfig:
         "moldau.log.reserve.bytes",
         16 * MIB,
         at_least=0,
-        doc="The size of a file that keeps room on each log directory's disk (at most a sixteenth of the disk). It is "
-        "removed when the disk is full, so that the broker can start and topics can be deleted. Records are refused "
+        doc="The size of a file that reserves space on each log directory's disk (at most a sixteenth of it). It is "
+        "removed when the disk is full, so that the broker can start and topics can be deleted. Records are rejected "
         "until it fits again. 0 disables it.",
     )
     inline_write_bytes: int = option(
@@ -329,7 +324,7 @@ class DirectoryConfig:
         64 * MIB,
         at_least=MIB,
         doc="The maximum number of bytes that wait to be written. Above a quarter of it clients are slowed down, above "
-        "it their batches are refused.",
+        "it their batches are rejected.",
     )
     unsynced_bytes_max: int = option(
         "moldau.log.unsynced.bytes.max",
@@ -382,7 +377,7 @@ class DirectoryConfig:
         "log.retention.check.interval.ms",
         300_000,
         at_least=1,
-        doc="How often expired segments are searched.",
+        doc="How often retention checks for segments to delete.",
     )
     initial_task_delay_ms: int = option(
         "log.initial.task.delay.ms",

@@ -1,17 +1,15 @@
-"""A partition's files brought into another log directory: what a worker does of it.
+"""The file operations that move a partition to another log directory. They run on a thread.
 
-Lives here: copying, and the renames at the end. When which is done is `moving.py`'s.
+    <new root>/orders-0.4e1c...-future/     grows while the partition is served from the old directory
+    <old root>/orders-0.77a0...-moved/      the old directory, once the copy is complete and synced
 
-    <new root>/orders-0.4e1c...-future/     grows while the partition is served from its old place
-    <old root>/orders-0.77a0...-moved/      the old place, from the moment on in which the new one is whole and synced
+Each step is synced before the next. After a crash:
 
-Crash story, each step is on the disk before the next:
+    1  the future directory is complete        a start deletes it; nothing else has changed
+    2  orders-0 -> ...-moved, in the old root  a start finds no partition and renames `-moved` back
+    3  ...-future -> orders-0, in the new one  a start finds the partition and deletes `-moved`
 
-    1  the future directory is whole          a start removes it; nothing else has changed
-    2  orders-0 -> ...-moved, in the old root  a start finds the partition nowhere, and gives `-moved` its name back
-    3  ...-future -> orders-0, in the new one  a start finds it there, and removes `-moved`
-
-Nothing is written to the partition between 1 and 3, so both places hold the same.
+The partition is not written between steps 1 and 3, so both copies are identical.
 """
 
 from __future__ import annotations
@@ -30,7 +28,7 @@ BLOCK = MIB
 
 
 class Piece(NamedTuple):
-    """The bytes from `start` to `end` of an open file, for the same place in the file at `path`."""
+    """The range [start, end) of an open file, to be copied to the same position in `path`."""
 
     file: OpenFile
     path: str
@@ -47,11 +45,11 @@ class SmallFile(NamedTuple):
 
 
 class HalfMoved(StorageError):
-    """A rename failed, and so did taking the one before it back."""
+    """A rename failed, and so did undoing the previous one."""
 
 
 class Round(NamedTuple):
-    """What is copied in one go. `gone`: files that the log no longer has."""
+    """What one round copies. `gone` lists copied files that the log has since deleted."""
 
     pieces: Sequence[Piece]
     small: Sequence[SmallFile]
@@ -59,7 +57,7 @@ class Round(NamedTuple):
 
 
 class Arrival(NamedTuple):
-    """The last step: the rest of the files, and the names. `contents`: files that are written anew."""
+    """The last round and the directory names. `contents` lists files to write from scratch."""
 
     rest: Round
     contents: Sequence[tuple[str, bytes]]
@@ -70,7 +68,7 @@ class Arrival(NamedTuple):
 
 
 def copy(files: Files, what: Round) -> None:
-    """Copy and sync. A piece from 0 on replaces what its file held. Raises OSError."""
+    """Copy and sync. A range that starts at 0 replaces the target file. Raises OSError."""
     unlink_all(files, what.gone)
     for piece in what.pieces:
         _write(files, piece.path, piece.start, piece)
@@ -98,9 +96,10 @@ def _write(files: Files, path: str, start: int, what: Piece | bytes) -> None:
 
 
 def arrive(files: Files, what: Arrival) -> None:
-    """Make the copy whole, and give it the partition's name. Raises OSError, and all is as before; or HalfMoved.
+    """Complete the copy and rename it to the partition's name.
 
-    Raises FilesGone where the partition was deleted meanwhile: all three names are to be removed then.
+    Raises OSError if nothing changed, MoveRollbackFailed otherwise, and FilesGone if the partition was deleted
+    meanwhile; the caller must then delete all three directories.
     """
     copy(files, what.rest)
     for path, content in what.contents:
@@ -119,7 +118,7 @@ def arrive(files: Files, what: Arrival) -> None:
                 files.rename(what.new, what.future)
             files.rename(what.moved, what.old)
         except OSError as second:
-            raise HalfMoved(f"{what.old}: {error}; taking the move back: {second}") from error
+            raise HalfMoved(f"{what.old}: {error}; undoing the move failed too: {second}") from error
         raise
 
 

@@ -1,16 +1,10 @@
-"""What all logs of a broker are at one instant, for a backup that takes their files while the broker goes on.
+"""A point-in-time view of all logs, for backing up a running broker.
 
-Lives here: the cut, and what keeps its files in place until they are taken. Who asks for it is `core.server.control`'s,
-taking the files `core.offline.backup`'s.
-
-A `Hold` is made in one loop turn, in which no log is written to. It takes a microsecond or two for each log, and is
-put into words afterwards, piece by piece. What it says is what a start after `kill -9` at that
-instant would find: each log up to its last complete write, so everything that was acknowledged. While it is held
-
-* files that were put aside (`.deleted`, `-delete`) are not removed,
-* no compacted segment takes the place of others,
-
-and `changed` names the partitions that were deleted, moved or cut nevertheless: a backup has to begin again then.
+A `BackupSnapshot` is taken within one loop turn, at a microsecond or two per log, and described incrementally
+afterwards. It equals what a start after `kill -9` would find: each log up to its last complete write, which includes
+everything acknowledged. Until it is released, `.deleted` files and `-delete` directories are not removed and no
+compacted segment is swapped in. If `changed` lists partitions that were deleted, moved or truncated anyway, the backup
+must start over.
 """
 
 from __future__ import annotations
@@ -24,11 +18,11 @@ from moldau.core.log.names import partition_directory
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segment import Segment
 
-SLICE = 64  # logs that are put into words in one loop turn
+SLICE = 64  # logs described per loop turn
 
 
 class SegmentCut(NamedTuple):
-    """`suffix`: of its files' names while it takes the place of others. `settled`: it is not written to or cut."""
+    """`suffix` is on its file names during a swap. `settled` means that it is never written or truncated again."""
 
     base_offset: int
     size: int
@@ -37,7 +31,7 @@ class SegmentCut(NamedTuple):
 
 
 class PartitionCut(NamedTuple):
-    """`end_offset` is behind the last whole batch; a start may trust everything below `point`."""
+    """`end_offset` follows the last complete batch. `point` is the recovery point for the backup."""
 
     topic: str
     partition: int
@@ -49,7 +43,7 @@ class PartitionCut(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Of its directory."""
+        """The name of its directory."""
         return partition_directory(self.topic, self.partition)
 
 
@@ -61,7 +55,7 @@ class DirectoryCut(NamedTuple):
 
 
 class _Taken(NamedTuple):
-    """One log at the instant. `last`: the segment that was written to, and its size."""
+    """One log at the instant. `last` is the segment that was being written, with its size."""
 
     log: PartitionLog
     generation: int
@@ -74,7 +68,7 @@ class _Taken(NamedTuple):
 
 
 class Hold:
-    """One cut, from its instant to `release`. All methods run on the loop."""
+    """One snapshot, held until `release`. All methods run on the loop."""
 
     def __init__(self, directories: Sequence[LogDirectory]) -> None:
         self._directories = [each for each in directories if not each.offline]
@@ -94,7 +88,7 @@ class Hold:
             ]
             for each in self._directories
         ]
-        # The cache has what the written points vouch for, so has a copy of the files.
+        # Written points are valid for the page cache, and therefore for a copy of the files.
         self._points = [
             (dict(each.checkpoints.recovery_points), dict(each.checkpoints.written_points))
             for each in self._directories
@@ -104,7 +98,7 @@ class Hold:
             each.removals.holds += 1
 
     def describe(self) -> Iterator[None]:
-        """Fill `cut`, some logs at a time."""
+        """Build the description, yielding after every few logs."""
         for directory, logs, points in zip(self._directories, self._taken, self._points, strict=True):
             partitions: list[PartitionCut] = []
             self.cut.append(DirectoryCut(directory.path, partitions))
@@ -116,7 +110,7 @@ class Hold:
                     yield
 
     def changed(self) -> list[str]:
-        """Partitions whose files are no longer those of the cut."""
+        """The partitions whose files no longer match the snapshot."""
         return [
             f"{log.topic}-{log.partition}"
             for logs in self._taken
@@ -125,7 +119,7 @@ class Hold:
         ]
 
     def release(self) -> None:
-        """The files were taken, or nobody wants them any more."""
+        """Allow deletions and swaps again."""
         for each in self._directories:
             each.removals.holds -= 1
         self._directories = []
@@ -134,7 +128,7 @@ class Hold:
 def _described(taken: _Taken, point: int) -> PartitionCut:
     log, _, _, start, end, watermark, (last, size), segments = taken
     closed = [segment for segment in segments if segment.base_offset < last.base_offset]
-    # A follower may still be cut behind its high watermark: in place, so no two may share such a file.
+    # A follower may truncate above its high watermark in place, so such files must not be hard-linked.
     cuts = [
         SegmentCut(segment.base_offset, segment.size, segment.suffix, following.base_offset <= watermark)
         for segment, following in pairwise([*closed, last])

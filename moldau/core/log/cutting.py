@@ -1,8 +1,7 @@
-"""Cutting the end off a log: a follower that diverged, or a test's crash.
+"""Truncates the files of a log, for example on a follower that diverged from its leader.
 
-Lives here: which files change, in which order. Blocks; the log is loaded again afterwards (`recovery.py`),
-so nothing in memory has to be mended. The points were lowered before (`points.py`), and each step leaves a
-directory that recovery can load: files only become shorter, the newest first.
+It blocks. The caller lowers the checkpoints first and reloads the log afterwards. Files only become shorter, newest
+first, so recovery can load the directory after any step.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from moldau.core.log.partition_log import PartitionLog
 
 
 def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
-    """Cut the files of `log` so that it ends at or, if a batch holds it, below `offset`. Raises OSError."""
+    """Truncate the files of `log` at `offset`, or at the start of the batch that contains it. Raises OSError."""
     segment, position = log.place_of(offset)
     for later in reversed(log.segments):
         if later.base_offset > segment.base_offset:
@@ -38,7 +37,7 @@ def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
         if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] > offset:
             files.unlink(f"{log.directory}/{name}")
     versions = f"{log.directory}/{VERSIONS_FILE}"
-    if files.exists(versions):  # it speaks of records that go, and others may get their offsets
+    if files.exists(versions):  # it refers to truncated offsets, which will be reused
         files.unlink(versions)
         files.sync_directory(log.directory)
     log.leader_epochs.truncate_to(offset)
@@ -46,11 +45,11 @@ def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
 
 
 def _bring_indexes(files: Files, log: PartitionLog, last: int) -> None:
-    """Give the files of segments up to `last` what the memory has of their indexes: they are loaded from there."""
+    """Write the in-memory index entries of the segments up to `last`: the reload reads them from the files."""
     for segment in log.unindexed:
         if segment.base_offset <= last:
             for index in (segment.offsets, segment.times, segment.aborted):
                 if content := index.unflushed(LONG_MAX):
                     write_at(files, index.path, index.flushed * index.layout.size, content)
                 else:
-                    index.trim_file()  # a start may have left entries there that it did not believe
+                    index.trim_file()  # recovery may have left untrusted entries there

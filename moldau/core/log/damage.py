@@ -1,7 +1,7 @@
-"""Damage in a partition's log: what is wrong, and the file that remembers missing records across restarts.
+"""Damage in a partition's log, and the file that remembers missing records across restarts.
 
-`core.replication.repairs` decides what follows from it. A corrupt batch needs no file, because the next read finds it
-again. Missing records do: the checkpoints and indexes that reveal them are rewritten after the start.
+Replication decides how to repair it. A corrupt batch needs no file, because the next read finds it again. Missing
+records do: the checkpoints and indexes that reveal them are rewritten after the start.
 
     <partition>/moldau-damaged, one line:   <kind> <first missing offset> <offset after the last> <reason>
 """

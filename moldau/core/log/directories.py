@@ -1,8 +1,7 @@
-"""The log directories of one broker, and which partition lives in which of them.
+"""The log directories of one broker: places new partitions, finds logs, and renames strays.
 
-Lives here: placement (a new partition goes where the fewest are, as in Kafka), looking up a log whatever its
-directory, strays. What one directory does is `directory.py`'s; what a failed one means for the cluster is
-`core.metadata.directories`' business. A directory that could not be opened stands here too, `offline`, with why.
+As in Kafka, a new partition goes to the directory with the fewest. A directory that could not be opened is listed too,
+as offline.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ from moldau.core.log.partition_log import PartitionLog
 logger = logging.getLogger(__name__)
 
 ALL = "*"
-PREFERRED_MAX = 10_000  # wishes of strangers must not fill the memory
+PREFERRED_MAX = 10_000  # bounds the memory that clients can fill with preferences
 
 METADATA = (METADATA_TOPIC, 0)
 
 
 class LogDirectories:
-    """`all`: every directory of `log.dirs`, in its order; `metadata`: the one that holds the metadata log.
+    """`all` lists the directories of `log.dirs` in order; `metadata` is the one with the metadata log.
 
-    `metadata` is not among `all` when `metadata.log.dir` names a directory of its own.
+    `metadata` is not in `all` if `metadata.log.dir` names a separate directory.
     """
 
     def __init__(self, directories: Sequence[LogDirectory], metadata: LogDirectory | None = None) -> None:
@@ -37,31 +36,28 @@ class LogDirectories:
         self.metadata = metadata if metadata is not None else self.all[0]
         self.moves: Moves | None = None
         self._preferred: dict[tuple[str, int], LogDirectory] = {}
-        self._left: dict[tuple[str, int], LogDirectory] = {}  # where logs were that are deleted
+        self._left: dict[tuple[str, int], LogDirectory] = {}  # the former directories of deleted logs
         self._deleted_offsets = 0  # the end offsets of logs that were deleted since the start
 
     @property
     def opened(self) -> list[LogDirectory]:
-        """Every directory, the one of the metadata first."""
+        """All directories, the metadata directory first."""
         return [self.metadata, *(each for each in self.all if each is not self.metadata)]
 
     @property
     def online(self) -> list[LogDirectory]:
-        """Those that still serve partitions."""
         return [each for each in self.all if not each.offline]
 
     @property
     def online_ids(self) -> tuple[bytes, ...]:
-        """The ids of those that still serve partitions."""
         return tuple(each.id for each in self.online)
 
     def logs(self) -> Iterator[PartitionLog]:
-        """Every log of every directory."""
         for directory in self.all:
             yield from directory.logs.values()
 
     def offsets_assigned(self) -> int:
-        """The end offsets of all logs together, deleted ones included: each record that is appended adds one."""
+        """The sum of all log end offsets, including deleted logs. Each appended record adds one."""
         return self._deleted_offsets + sum(log.end_offset for log in self.logs())
 
     def get(self, topic: str, partition: int) -> PartitionLog | None:
@@ -77,13 +73,13 @@ class LogDirectories:
         return next((each for each in self.all if (topic, partition) in each.logs), None)
 
     def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes) -> PartitionLog:
-        """A new log: in the directory with the id `wanted` if that is one of ours, else where the fewest logs are.
+        """Create a log in the directory with the id `wanted`, or else in the preferred or least used one.
 
-        In a directory that is offline the log is offline too.
+        In an offline directory the log is offline too.
         """
         place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place()
         former = self._left.pop((topic, partition), None)
-        # Else a power loss could bring the old log back beside the new one, which may also move before its first write.
+        # Otherwise a power loss could revive the old log next to the new one, which may move before its first write.
         if former is not None and len(self.all) > 1:
             self._sync(former)
         log = place.create_log(topic, partition, topic_id, config)
@@ -92,29 +88,29 @@ class LogDirectories:
         return log
 
     def prefer(self, topic: str, partition: int, directory: LogDirectory) -> None:
-        """Where a partition is to be made, once it is."""
+        """Set the directory for a partition that does not exist yet."""
         if len(self._preferred) >= PREFERRED_MAX:
             del self._preferred[next(iter(self._preferred))]
         self._preferred[topic, partition] = directory
 
     def cordon(self, paths: Sequence[str]) -> tuple[bytes, ...]:
-        """Only the others get new partitions (KIP-1066); `*` means all. The ids of those that are cordoned."""
+        """Exclude these directories (`*`: all) from new partitions (KIP-1066), and return their ids."""
         named = {path if path == ALL else os.path.abspath(path) for path in paths}
         for each in self.all:
             each.cordoned = each.path in named or ALL in named
         return tuple(each.id for each in self.all if each.cordoned)
 
     def by_id(self, id: bytes) -> LogDirectory | None:
-        """The directory with an id of the metadata. One that could not even be read has none."""
+        """The directory with this id. A directory that could not be read has no id."""
         return next((each for each in self.all if each.id == id), None)
 
     def place(self) -> LogDirectory:
-        """Where a new partition goes: the directory with the fewest, the first of them in the order of log.dirs."""
+        """The directory for a new partition: the first in `log.dirs` among those with the fewest."""
         free = [each for each in self.online if not each.cordoned]
         return min(free or self.online or self.all, key=lambda each: len(each.logs) - (METADATA in each.logs))
 
     def delete_log(self, topic: str, partition: int) -> None:
-        """Take a log away. A directory that cannot even rename it is lost: what comes next there would mix with it."""
+        """Delete a log. If the rename fails, the directory goes offline: a new log would mix with the old files."""
         home = self.home(topic, partition)
         if home is None:
             return
@@ -130,7 +126,7 @@ class LogDirectories:
         self._left[topic, partition] = home
 
     def _sync(self, directory: LogDirectory) -> None:
-        """Have the disk know which partitions are gone from a directory."""
+        """Make the deletions in a directory durable."""
         if not directory.offline:
             try:
                 directory.files.sync_directory(directory.path)
@@ -138,7 +134,7 @@ class LogDirectories:
                 directory.fail(f"it cannot be synced: {error}")
 
     def go_on_moving(self) -> None:
-        """Partitions that were on their way when the last run ended set out again."""
+        """Restart the moves that the last run left unfinished."""
         for target in self.online:
             for key in target.unfinished:
                 home = self.home(*key)
@@ -146,14 +142,14 @@ class LogDirectories:
                     self.moves.begin(home.logs[key], home, target)
 
     def tick(self, now_ms: int) -> None:
-        """What has its time; to be called often."""
+        """Run timed work. Call it often."""
         if self.moves is not None:
             self.moves.tick(now_ms)
         for directory in self.opened:
             directory.tick(now_ms)
 
     def housekeeping(self) -> None:
-        """What is due every few seconds."""
+        """Run periodic work. Call it every few seconds."""
         for directory in self.opened:
             directory.housekeeping()
 
@@ -164,13 +160,13 @@ class LogDirectories:
             for key in directory.logs:
                 if key in seen:
                     raise StorageError(
-                        f"{key[0]}-{key[1]} stands in {seen[key]} and in {directory.path}: "
-                        "take one of the two directories away"
+                        f"{key[0]}-{key[1]} exists in both {seen[key]} and {directory.path}: "
+                        "remove one of the two copies"
                     )
                 seen[key] = directory.path
 
     def set_strays_aside(self, belongs: Callable[[PartitionLog], bool]) -> int:
-        """Rename directories of partitions that the metadata does not have here (Kafka's `-stray`); how many."""
+        """Rename partitions that the metadata does not assign to this broker to `-stray`, and return their number."""
         count = 0
         for directory in self.online:
             for log in list(directory.logs.values()):

@@ -1,11 +1,7 @@
-"""One log directory of a broker: its lock, its checkpoints, its partitions.
+"""One log directory: its lock, startup recovery, creation and deletion of logs, disk failure and shutdown.
 
-Lives here: opening (with recovery), creating and deleting logs, going offline, shutting down. The parts do
-the work: `recovery.py` loads a log, `writer.py` writes, `syncing.py` syncs, `points.py` checkpoints, `retention.py`
-says which segments are too old, `removal.py` removes files when their time has come.
-
-Crash story: the clean-shutdown marker is taken away as soon as the directory is open and comes back only
-when every flush of the shutdown is done, so its absence means "scan from the points".
+The clean-shutdown marker is deleted when the directory is opened and written only after every flush of the shutdown has
+finished. Without it, a start scans the logs from their checkpoints.
 """
 
 from __future__ import annotations
@@ -61,15 +57,15 @@ Key = tuple[str, int]
 Saved = Callable[[bool], None]
 Aside = tuple[int, list[str]]  # how long files are kept, and their paths
 
-# How often to look whether a full disk has room again, and whether one that never had it has now.
+# How often to retry creating the disk reserve: after the disk was full, and if it never existed.
 RESERVE_MS, FIRST_RESERVE_MS = 1000, 60_000
 
-# Dirty files up to which a background sync goes file by file.
+# Background syncs use fdatasync for up to this many dirty files.
 PATIENT_FILES_MAX = 64
 
 
 class Workers(NamedTuple):
-    """Where a directory's blocking calls run: each its own thread, so that none waits for another kind."""
+    """The executors of a directory. Each kind of blocking call has its own, so that none waits for another kind."""
 
     write: Worker
     sync: Worker
@@ -78,7 +74,7 @@ class Workers(NamedTuple):
 
 
 class LogDirectory:
-    """See the module. Everything runs on the loop; `open` blocks until every log is recovered."""
+    """A log directory and its logs. Everything runs on the loop; `open` blocks until all logs are recovered."""
 
     def __init__(
         self,
@@ -95,15 +91,15 @@ class LogDirectory:
         self.logs: dict[Key, PartitionLog] = {}
         self.offline = False
         self.problem = ""  # why it is offline
-        self.clean = False  # how the last run ended
-        self._crashed = False  # it had records then, and was not shut down
-        self.recovered = Recovered()  # what opening had to scan, and to cut
+        self.clean = False  # the last shutdown was clean
+        self._crashed = False  # it had records and was not shut down cleanly
+        self.recovered = Recovered()  # bytes scanned and truncated at startup
         self.meta: MetaProperties | None = None
         self.on_offline: Callable[[str], None] = _ignore
         self.random: Callable[[int], bytes] = os.urandom
         self.siblings: Sequence[str] = ()  # the broker's other log directories
-        self.unfinished: list[Key] = []  # partitions that were on their way here when the last run ended
-        self.arriving: set[PartitionLog] = set()  # those that are about to live here
+        self.unfinished: list[Key] = []  # partitions that were moving here when the last run ended
+        self.arriving: set[PartitionLog] = set()  # logs in the last step of moving here
         self.damaged_copies: dict[tuple[bytes, int], str] = {}  # old files of replicas under repair, by topic id
         self.vanished: dict[Key, int] = {}  # recovery points of partitions whose directory is gone
         self.cordoned = False  # it gets no new partitions
@@ -122,15 +118,15 @@ class LogDirectory:
         self._sync_handles: list[int] = []
         self._closing: Pending[bool] | None = None
         self._broker_epoch: int | None = -1
-        self.last_broker_epoch = -1  # of the broker that stopped in order; -1 after a crash
+        self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
         self._checkpointed_ms = clock.monotonic_ms()
         self.removals = Removals(files, clock, workers.files)
         self._retention = Retention(self._all_logs, call_soon)
         self._retention_due_ms = self._checkpointed_ms + config.initial_task_delay_ms
-        self._moved: list[tuple[PartitionLog, list[Segment]]] = []  # logs that begin later, to be told the disk
+        self._moved: list[tuple[PartitionLog, list[Segment]]] = []  # start offset changes still to be persisted
         self._start_waits: list[Saved] = []
-        self._erasing: dict[Key, int] = {}  # deleted partitions whose offsets the disk still has: in how many files
-        self._newcomers: dict[Key, list[PartitionLog]] = {}  # logs of these names, which wait for that
+        self._erasing: dict[Key, int] = {}  # deleted partitions: checkpoint files that still list them
+        self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs of these names, paused until then
 
     @property
     def id(self) -> bytes:
@@ -139,26 +135,26 @@ class LogDirectory:
 
     @property
     def files(self) -> Files:
-        """The disk this directory is on."""
+        """The file system of this directory."""
         return self._files
 
     def space(self) -> tuple[int, int]:
-        """Bytes of its disk: in all, and free for records. Raises OSError."""
+        """Total bytes of its disk, and bytes available for records. Raises OSError."""
         total, free = self._files.space(self.path)
         return total, 0 if self.reserve.given_up else free
 
     def in_background(self, work: Work, done: Done) -> None:
-        """Run `work`, which touches nothing but files, behind everything of that kind that was asked for before."""
+        """Run file operations on the file thread, after all that were submitted earlier."""
         self._workers.files.submit(work, done)
 
     # Opening.
 
     def reconfigure(self, config: DirectoryConfig) -> None:
-        """Take other options, as far as they may change while it runs: how long producers are remembered."""
+        """Apply new options. Only `producer.id.expiration.ms` changes at run time."""
         self._config = config
 
     def open(self) -> None:
-        """Lock the directory, recover every log. Raises StorageError with a text for the user."""
+        """Lock the directory and recover every log. Raises StorageError with a message for the user."""
         try:
             self._files.make_directory(self.path)
             self._lock = take_lock(self._files, self.path)
@@ -171,8 +167,8 @@ class LogDirectory:
             raise
 
     def lose(self, problem: str) -> None:
-        """It cannot be opened: what lives in it is offline, and nobody is told."""
-        self._make_rounds(lambda: -1)  # never begun
+        """Mark a directory that cannot be opened as offline, without calling `on_offline`."""
+        self._make_rounds(lambda: -1)  # they never start
         self.offline, self.problem = True, problem
         logger.critical("the data directory %s is offline: %s", self.path, problem)
 
@@ -200,7 +196,7 @@ class LogDirectory:
         self.vanished = {key: end for key, end in absent.items() if names.deleted_stem(*key) not in deleted}
         for path in found.left:
             if self.reserve.given_up:
-                remove_tree(self._files, path)  # what follows may need the room
+                remove_tree(self._files, path)  # recovery may need the space
                 continue
             self._workers.files.submit(partial(remove_tree, self._files, path), _removed)
         recovery = forget_others(self._files, self.path, names.RECOVERY_POINTS_FILE, known, ends)
@@ -224,7 +220,7 @@ class LogDirectory:
         self._crashed = not self.clean and any([*self.vanished, *(log.end_offset for log in loaders)])
         self._sync_recovered()
         for key, log in self.logs.items():
-            # A clean end left everything synced; after a crash the old points stay until the next checkpoint.
+            # After a clean shutdown all is synced; after a crash the old points stay until the next checkpoint.
             recovery[key] = log.end_offset if self.clean else min(recovery.get(key, 0), log.end_offset)
         self.checkpoints.start(self.recovered.scanned, recovery, written)
         stale = [forget_replaced_snapshots(log) for log in self.logs.values()] if self.clean else []
@@ -234,7 +230,7 @@ class LogDirectory:
         self.writer.follow_reserve()
         if not self.clean and self.logs:
             logger.info(
-                "%s: %d logs recovered, %d bytes scanned, %d bytes cut in %d ms",
+                "%s: %d logs recovered, %d bytes scanned, %d bytes truncated in %d ms",
                 self.path,
                 len(self.logs),
                 self.recovered.scanned,
@@ -243,7 +239,7 @@ class LogDirectory:
             )
 
     def write_meta(self, meta: MetaProperties) -> None:
-        """Say whose directory this is. Raises OSError."""
+        """Write meta.properties. Raises OSError."""
         self._files.write_file(f"{self.path}/{names.META_FILE}", encode_meta_properties(meta))
         self.meta = meta
 
@@ -262,7 +258,7 @@ class LogDirectory:
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
-        # Nobody's answer waits for these: better many small syncs than one of all that page-cache logs have dirty.
+        # No response waits for these. Many small syncs beat a syncfs of all dirty page-cache logs.
         patient = max(PATIENT_FILES_MAX, self.writer.durable_rounds.by_filesystem_at)
         if self._config.sync_method == "auto":
             self.writer.background_rounds.by_filesystem_at = self.checkpoints.by_filesystem_at = patient
@@ -270,12 +266,12 @@ class LogDirectory:
             self.checkpoints.by_filesystem_at = self.writer.durable_rounds.by_filesystem_at
         method = sync_method(self._files, self._config, self.path)
         if method.overruled:
-            logger.warning("%s: moldau.log.sync.method=syncfs is not followed; synced by %s", self.path, method)
+            logger.warning("%s: moldau.log.sync.method=syncfs is ignored; synced by %s", self.path, method)
         else:
             logger.info("%s: synced by %s", self.path, method)
 
     def _sync_handle(self) -> int:
-        """A handle to sync the file system by. Each user has its own: the kernel reports a lost page once to each."""
+        """Open a handle for syncfs. Each user needs its own: the kernel reports a lost page once per open file."""
         handle = self._files.open_read(f"{self.path}/{names.LOCK_FILE}")
         self._sync_handles.append(handle)
         return handle
@@ -288,7 +284,7 @@ class LogDirectory:
             for log, loader in loaders.items():
                 result = loader.load(silent_before_ms)
                 if result.cut:
-                    logger.warning("%s: %d bytes that were not whole are gone", log.directory, result.cut)
+                    logger.warning("%s: recovery truncated %d incomplete or corrupt bytes", log.directory, result.cut)
                 self.recovered.scanned += result.scanned
                 self.recovered.cut += result.cut
                 self.logs[log.topic, log.partition] = log
@@ -298,25 +294,25 @@ class LogDirectory:
             raise
 
     def _sync_recovered(self) -> None:
-        """Logs whose appends wait for the disk are synced before anybody reads them."""
+        """Sync the recovered tails of durable logs before they can be read."""
         logs = [log for log in self.logs.values() if log.durable and log.unsynced]
         if not logs:
             return
         try:
             self.writer.durable_rounds.sync_now(logs)
         except OSError:
-            # The kernel reports lost pages once: the next start hears nothing of them, so it has to look itself.
+            # The kernel reports lost pages only once, so the next start must scan for them.
             self._distrust_cache()
             raise
 
     def _distrust_cache(self) -> None:
-        """The cache may hold what the disk does not: let the next start scan from what was synced."""
+        """Delete the written points, so that the next start scans from the recovery points: the cache may be ahead."""
         path = f"{self.path}/{names.WRITTEN_POINTS_FILE}"
         try:
             if self._files.exists(path):
                 self._files.unlink(path)
         except OSError as error:
-            logger.warning("%s: the written points stay: %s", self.path, error)
+            logger.warning("%s: the written-point checkpoint could not be deleted: %s", self.path, error)
 
     def _make_rounds(self, handle: Callable[[], int]) -> None:
         for attribute, worker in (
@@ -332,10 +328,10 @@ class LogDirectory:
         self.writer.durable_rounds.others = self.writer.background_rounds
         self.writer.background_rounds.others = self.writer.durable_rounds
 
-    # Logs come and go.
+    # Creating and deleting logs.
 
     def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig) -> PartitionLog:
-        """A new, empty log; its directory is made at its first append. Offline where the directory is."""
+        """Create an empty log. Its directory is created at the first append. It is offline if this directory is."""
         log = self._new_log(topic, partition, topic_id)
         log.reconfigure(config)
         log.refuse_appends(self.writer.refusal(log))
@@ -349,7 +345,7 @@ class LogDirectory:
         return log
 
     def delete_log(self, topic: str, partition: int) -> None:
-        """Take a log away: its directory is renamed at once and removed on a worker. Raises OSError."""
+        """Delete a log: its directory is renamed now and removed in the background. Raises OSError."""
         log = self.logs[topic, partition]
         pointed = self.checkpoints.recovery_points.get((topic, partition), 0) > 0
         self._forget((topic, partition))
@@ -381,14 +377,14 @@ class LogDirectory:
         try:
             self._files.rename(path, target)
         except OSError as error:
-            logger.warning("%s stays until the next start: %s", path, error)
+            logger.warning("%s remains until the next start: %s", path, error)
         else:
             self.removals.tree(target, 0)
 
     def renew_log(self, log: PartitionLog, offset: int) -> PartitionLog:
-        """An empty log that begins at `offset`, in the place of `log`. Blocks. Raises OSError.
+        """Replace `log` with an empty one that starts at `offset`. Blocks. Raises OSError.
 
-        What else lies in its directory stays there: the votes and snapshots of the metadata.
+        Other files in its directory, such as the quorum state and metadata snapshots, are kept.
         """
         key = (log.topic, log.partition)
         pointed = self.checkpoints.recovery_points.get(key, 0) > 0
@@ -402,10 +398,10 @@ class LogDirectory:
         return renewed
 
     def erase_offsets(self, log: PartitionLog, *, pointed: bool) -> None:
-        """`log` does not live here any more: no log of its name writes before the disk has forgotten its offsets.
+        """Remove a departed log from the checkpoint files, pausing any new log of its name until that is durable.
 
-        Else that one would begin where this one did after a crash, or be taken for checked. `pointed`: the disk has a
-        recovery point of it.
+        Otherwise the new log would inherit its start offset or recovery point after a crash. `pointed`: it has a
+        recovery point on the disk.
         """
         key = (log.topic, log.partition)
         if log.start_offset:
@@ -444,7 +440,10 @@ class LogDirectory:
         return log
 
     def set_aside(self, log: PartitionLog) -> None:
-        """Rename the directory of a log that nobody knows, and forget it; its files stay. Raises OSError."""
+        """Rename the directory of a log that the metadata does not know to `-stray`, and forget the log.
+
+        Raises OSError.
+        """
         self._forget((log.topic, log.partition))
         if not self._files.exists(log.directory):
             return
@@ -463,10 +462,10 @@ class LogDirectory:
         loader = Loader(self._files, log, hints)
         loader.prepare()
         loader.load(self._clock.wall_ms() - self._config.producer_id_expiration_ms)
-        if log.end_offset < offset:  # compaction had left nothing there: no point may vouch for what comes next
+        if log.end_offset < offset:  # a gap from compaction: no checkpoint may cover the next appends
             self.checkpoints.lower(log, log.end_offset)
         if log.durable and log.unsynced:
-            self.writer.request_sync(log)  # a round that ran no longer counts, and answers may wait for what stays
+            self.writer.request_sync(log)  # a running round no longer counts, and responses may be waiting
 
     def _start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
         self._shorten_soon()
@@ -477,7 +476,7 @@ class LogDirectory:
             log.listener.on_start_moved()
 
     def when_starts_saved(self, then: Saved) -> None:
-        """Call `then` when the disk knows where the logs begin now, with whether it does."""
+        """Persist the current log start offsets, then call `then` with whether that succeeded."""
         self._shorten_soon()
         self._start_waits.append(then)
 
@@ -486,7 +485,7 @@ class LogDirectory:
             self._call_soon(self._shorten)
 
     def _shorten(self) -> None:
-        """Tell the disk which logs begin later, all of one loop turn at once."""
+        """Persist all start offset changes of this loop turn together."""
         moved, self._moved = self._moved, []
         waits, self._start_waits = self._start_waits, []
         if self.offline:
@@ -501,12 +500,12 @@ class LogDirectory:
         for then in waits:
             then(failure is None)
         if failure is not None:
-            logger.warning("%s: files that are no longer needed stay until the next start: %s", self.path, failure)
+            logger.warning("%s: deleted segments remain on the disk until the next start: %s", self.path, failure)
         for delay_ms, paths in renamed or ():
             self.removals.files(paths, delay_ms)
 
     def replace_segments(self, log: PartitionLog, old: Sequence[Segment], done: Replaced) -> None:
-        """Put the cleaned segment whose files lie beside them in the place of `old`: see `replacing.py`."""
+        """Replace the segments `old` with the `.cleaned` segment next to them."""
         Replacement(self._files, self._workers.files, self.removals, log, old).begin(done)
 
     def _discard(self, log: PartitionLog, *, pointed: bool = False) -> None:
@@ -536,10 +535,10 @@ class LogDirectory:
     def _all_logs(self) -> list[PartitionLog]:
         return list(self.logs.values())
 
-    # Now and then.
+    # Periodic work.
 
     def write_checkpoints(self) -> None:
-        """Take a checkpoint with recovery points, and write where logs begin and how far they are committed."""
+        """Checkpoint the recovery points, log start offsets and high watermarks."""
         if self.offline:
             return
         self.checkpoints.take(recovery=True)
@@ -547,7 +546,7 @@ class LogDirectory:
         self._workers.files.submit(work, partial(_written, self.path))
 
     def tick(self, now_ms: int) -> None:
-        """What has its time: files to remove, segments to look for. Cheap; to be called often."""
+        """Run due file deletions and retention checks. It is cheap; call it often."""
         if self.offline or self._closing is not None:
             return
         self.removals.run(NEVER if self.reserve.given_up else now_ms)
@@ -559,7 +558,7 @@ class LogDirectory:
             self._retention.begin(self._clock.wall_ms())
 
     def _take_reserve(self, now_ms: int) -> None:
-        """Have the reserve made, now and then, until the disk has room for it."""
+        """Periodically try to create the disk reserve until there is space for it."""
         self.writer.follow_reserve()
         apart_ms = RESERVE_MS if self.reserve.given_up else FIRST_RESERVE_MS
         if self._reserve_tried_ms is None or now_ms - self._reserve_tried_ms >= apart_ms:
@@ -572,7 +571,7 @@ class LogDirectory:
             self.writer.follow_reserve()
 
     def housekeeping(self) -> None:
-        """Forget silent producers, sync what flush.ms says is due, checkpoint. To be called every few seconds."""
+        """Expire producers, apply `flush.ms` and write checkpoints. Call it every few seconds."""
         if self.offline or self._closing is not None:
             return
         silence_ms = self._config.producer_id_expiration_ms
@@ -580,7 +579,7 @@ class LogDirectory:
         for log in self.logs.values():
             log.producers.forget_silent(now, silence_ms)
             if log.producers.unstable:
-                log.producers.stable(log.committed_offset)  # what has ended goes, also where nobody reads
+                log.producers.stable(log.committed_offset)  # drops ended transactions even without readers
             if log.flush_ms_due(now):
                 self.writer.background_rounds.request(log)
         self.writer.background_rounds.start()
@@ -605,10 +604,10 @@ class LogDirectory:
         self.writer.release_held()
         self._go_on_closing()
 
-    # The disk fails.
+    # Disk failure.
 
     def fail(self, problem: str) -> None:
-        """The disk cannot be trusted: nothing is written or synced any more, and everybody who waits is told."""
+        """Take the directory offline: stop all writes and syncs, and fail everything that waits."""
         if self.offline:
             return
         self.offline, self.problem = True, problem
@@ -630,10 +629,10 @@ class LogDirectory:
     # Closing.
 
     def shut_down(self, broker_epoch: int | None = -1) -> Pending[bool]:
-        """Write, sync and checkpoint everything; completed with True once the clean marker is there.
+        """Write, sync and checkpoint everything. Completes with True once the clean-shutdown marker is written.
 
-        Nobody appends any more. False when the disk failed. Whoever waits sets the time limit; `close` follows.
-        Without an epoch nothing is checkpointed: the directory is removed next.
+        Completes with False if the disk fails. The caller stops appends first, applies a timeout, and calls `close`
+        afterwards. Without an epoch no checkpoint is written, because the directory is deleted next.
         """
         closing: Pending[bool] = Pending()
         if self.offline or self._handle is None:
@@ -678,12 +677,12 @@ class LogDirectory:
     def _closed(self, _: object, failure: BaseException | None) -> None:
         closing, self._closing = self._closing, None
         if failure is not None:
-            logger.error("%s could not be closed in order: %s", self.path, failure)
+            logger.error("%s could not be shut down cleanly: %s", self.path, failure)
         if closing is not None:
             closing.complete(failure is None)
 
     def close(self) -> None:
-        """Give every handle and the lock back, at once."""
+        """Close all handles and release the lock immediately."""
         for log in self.logs.values():
             log.close()
         for handle in (*self._sync_handles, self._lock):
@@ -695,7 +694,7 @@ class LogDirectory:
 
 def _removed(_: object, failure: BaseException | None) -> None:
     if failure is not None:
-        logger.warning("a deleted partition is still there, the next start removes it: %s", failure)
+        logger.warning("a deleted partition could not be removed, the next start removes it: %s", failure)
 
 
 def _written(path: str, _: object, failure: BaseException | None) -> None:
@@ -704,4 +703,4 @@ def _written(path: str, _: object, failure: BaseException | None) -> None:
 
 
 def _ignore(problem: str) -> None:
-    """Nobody has to know."""
+    """The default callback."""

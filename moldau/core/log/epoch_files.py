@@ -1,7 +1,6 @@
-"""Leader epoch checkpoints of logs that no sync round saves.
+"""Writes the leader epoch checkpoints of page-cache logs in the background.
 
-Lives here: when a page-cache log begins an epoch, no sync of its data follows, so its checkpoint goes its own way, on
-a worker. The rules of the epochs are `epochs.py`'s, the format is `checkpoints.py`'s.
+Durable logs save theirs with the next sync round, but no sync follows an append to a page-cache log.
 """
 
 from __future__ import annotations
@@ -20,15 +19,15 @@ logger = logging.getLogger(__name__)
 
 
 class EpochFiles:
-    """Saves them. All methods run on the loop."""
+    """All methods run on the loop."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
 
     def save(self, log: PartitionLog) -> None:
-        """Put the epochs of `log` on the disk. One that fails is tried again with the next write."""
+        """Write the leader epochs of `log`. After a failure, the log's next write tries again."""
         epochs = log.leader_epochs
-        version, epochs.saved_version = epochs.version, epochs.version  # not asked for again meanwhile
+        version, epochs.saved_version = epochs.version, epochs.version  # prevents duplicate requests meanwhile
         log.epochs_under_way += 1
         content = encode_epochs(epochs.entries)
         path = f"{log.directory}/{EPOCHS_FILE}"

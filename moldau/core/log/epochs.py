@@ -1,8 +1,6 @@
-"""Leader epochs of one partition: which epoch began at which offset.
+"""The leader epoch cache of one partition: the start offset of each epoch.
 
-Lives here: the list in memory and its rules. The file is in `checkpoints.py`'s format; the writer puts it
-on the disk together with the first batch of a new epoch, and recovery rebuilds what a crash took from the
-headers of the batches.
+It is saved with the first batch of a new epoch. Recovery rebuilds lost entries from the batch headers.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ UNDEFINED = -1
 
 
 class LeaderEpochs:
-    """Entries (epoch, first offset), both rising. The file has them when `saved_version` is `version`."""
+    """Ascending (epoch, start offset) entries. The file is current if `saved_version` equals `version`."""
 
     __slots__ = ("entries", "saved_version", "version")
 
@@ -33,7 +31,7 @@ class LeaderEpochs:
         return self.entries[-1][0] if self.entries else UNDEFINED
 
     def assign(self, epoch: int, start_offset: int) -> None:
-        """`epoch` begins at `start_offset`, unless it is already known. Entries that contradict it go."""
+        """Record that `epoch` starts at `start_offset`, unless it is known. Conflicting entries are removed."""
         entries = self.entries
         if entries and entries[-1][0] >= epoch:
             return
@@ -43,11 +41,11 @@ class LeaderEpochs:
         self.version += 1
 
     def end_offset_for(self, epoch: int, log_end: int, current: int = UNDEFINED) -> tuple[int, int]:
-        """(epoch, end): the largest epoch known that is <= `epoch`, and where it ended.
+        """The largest known epoch that is <= `epoch`, and its end offset.
 
-        `current` is the leader's epoch, which counts as begun at `log_end` before its first append.
-        (-1, -1) when nothing can be said: no entries, or an epoch above the newest. An epoch below the
-        oldest entry ends where that entry begins, and is answered as asked.
+        `current` is the leader's epoch; before its first append it starts at `log_end`. Returns (-1, -1) without
+        entries or for an epoch above the latest. An epoch below the oldest entry is returned unchanged, ending where
+        that entry starts.
         """
         entries = self.entries if current <= self.latest else [*self.entries, (current, log_end)]
         if epoch == UNDEFINED or not entries or epoch > entries[-1][0]:
@@ -65,13 +63,13 @@ class LeaderEpochs:
         return self.entries[following - 1][0] if following else UNDEFINED
 
     def truncate_to(self, end_offset: int) -> None:
-        """Forget epochs that began at or after `end_offset`: the log ends there now."""
+        """Remove the epochs that start at or after the new log end offset."""
         while self.entries and self.entries[-1][1] >= end_offset:
             self.entries.pop()
             self.version += 1
 
     def advance_start(self, start_offset: int) -> None:
-        """The log begins at `start_offset` now: older epochs go, the one that holds it begins there."""
+        """Remove the epochs that end before the new log start offset; the one that contains it now starts there."""
         entries = self.entries
         following = bisect_right(entries, start_offset, key=_start)
         if following == 0 or entries[0][1] >= start_offset:

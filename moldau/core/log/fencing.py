@@ -1,12 +1,9 @@
-"""The files of one partition in the hands of workers, until the partition is deleted, moved or cut.
+"""Fences background file operations off a partition that was deleted, moved or truncated.
 
-A worker names files by their paths. While its job waits or runs, the loop may rename the partition's directory, give
-the name to a new partition, or cut the files. So each job gets the partition's `FencedFiles` of the moment in which it
-was submitted, and the loop calls `fence` before it changes anything. From then on whatever an older job does to a path
-raises `FilesGone`: that is no failure of the disk, and the job cannot reach what has the same path by now.
-
-Lives here: the fence, and which errors mean that the disk is lost. What a partition that went means for a job is the
-job's business: where it is about several partitions, it goes on with the others (`unless_gone`).
+Background jobs name files by path. While one is queued or running, the loop may rename the partition's directory, reuse
+its name or truncate its files. So each job gets the partition's current `FencedFiles`, and the loop calls `fence`
+before such a change. From then on the job's path operations raise `FilesGone`, which is not a disk failure. A job that
+covers several partitions continues with the others.
 """
 
 from __future__ import annotations
@@ -24,31 +21,31 @@ from moldau.core.log.names import TEMPORARY_SUFFIX
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
-# What may be over soon; any other error means that the disk, or what we had on it, is lost.
+# Errors that may be temporary. Any other means that the disk or its data is lost.
 PASSING = frozenset(
     (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EINTR, errno.EAGAIN)
 )
 
 
 class FilesGone(FileNotFoundError):
-    """The files were deleted, moved or cut after the job was submitted."""
+    """The files were deleted, moved or truncated after the job was submitted."""
 
 
 unless_gone = suppress(FilesGone)
 
 
 def disk_is_lost(error: BaseException) -> bool:
-    """Whether a worker's error means that the log directory cannot be used any more."""
+    """Whether `error` must take the log directory offline."""
     if isinstance(error, FilesGone):
         return False
     return not isinstance(error, OSError) or error.errno not in PASSING
 
 
 class FencedFiles:
-    """`Files` whose calls that name a path end with `fence`. Handles that are open stay usable.
+    """`Files` whose path operations fail after `fence`. Open handles stay usable.
 
-    The lock makes a call and `fence` follow each other. It is never held during a sync, so the loop waits for one
-    short call at most.
+    A lock serializes operations with `fence`. It is never held during a sync, so the loop waits for at most one short
+    call.
     """
 
     __slots__ = ("_files", "_lock", "gone")
@@ -59,7 +56,7 @@ class FencedFiles:
         self.gone = False
 
     def fence(self) -> None:
-        """Once this returns, no call reaches a path."""
+        """Once this returns, no path operation succeeds."""
         with self._lock:
             self.gone = True
 
@@ -72,7 +69,7 @@ class FencedFiles:
 
     def _check(self) -> None:
         if self.gone:
-            raise FilesGone(errno.ENOENT, "the files were deleted, moved or cut meanwhile")
+            raise FilesGone(errno.ENOENT, "the files were deleted, moved or truncated meanwhile")
 
     # Calls that name a path.
 
@@ -142,7 +139,7 @@ class FencedFiles:
         try:
             self._files.sync_directory(path)
         except FileNotFoundError:
-            self._check()  # it went during the call
+            self._check()  # fenced during the call
             raise
 
     # Calls on open handles, and those about the machine.

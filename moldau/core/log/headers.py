@@ -1,8 +1,4 @@
-"""Hopping over stored batches by their 61-byte headers, without decoding a record.
-
-Lives here: the scan that recovery, look-ups and truncation share. The header's layout is
-`core.protocol.batch`'s. Nothing here changes a file.
-"""
+"""Scans the batches of a file by their 61-byte headers, without decoding records."""
 
 from __future__ import annotations
 
@@ -16,28 +12,28 @@ from moldau.core.base.files import Files
 from moldau.core.base.options import KIB, LONG_MAX, MIB
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
 
-HEAD = struct.Struct(">qiibI")  # what the broker writes anew: everything ahead of what the CRC covers
+HEAD = struct.Struct(">qiibI")  # the fields before the CRC-covered part, which the broker rewrites
 PREFIX = struct.Struct(">qi")
 
 CODEC_LAST: Final = 4
 
 Header = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
 
-# Its fields. A tuple with named ones would take longer to make than all else a scan does with a batch.
+# Its field indexes. Building a named tuple would cost more than the rest of the scan.
 BASE_OFFSET, LENGTH, LEADER_EPOCH, MAGIC_BYTE, CHECKSUM, ATTRIBUTES, LAST_OFFSET_DELTA = range(7)
 BASE_TIMESTAMP, MAX_TIMESTAMP, PRODUCER_ID, PRODUCER_EPOCH, BASE_SEQUENCE, RECORD_COUNT = range(7, 13)
 
-# A scan reads everything, a hop to one batch only what stands between two index entries.
+# Read sizes: verifying reads everything, a lookup only the bytes between two index entries.
 SCAN_CHUNK = MIB
 HOP_CHUNK = 16 * KIB
 
 
 class BatchScan:
-    """Iterates (position, size, header) over the whole batches between two positions of a file.
+    """Iterates over (position, size, header) of the complete batches between two file positions.
 
-    Ends at the first byte that does not begin a whole valid batch: `position` is then where that is, and
-    `problem` says what is wrong, or is None at the end. With `check`, CRCs and the order of offsets are verified.
-    `chunk` is how many bytes are read at once. What begins at the offset `below`, or behind it, is not looked at.
+    It stops at the first invalid or incomplete batch. `position` is then its start, and `problem` the reason, or None
+    at a regular end. `check` also verifies CRCs and offset order. `chunk` is the read size. Batches at or after the
+    offset `below` are not scanned.
     """
 
     def __init__(
@@ -79,7 +75,7 @@ class BatchScan:
             base_offset, length, _, magic, crc, _, delta, _, _, _, _, _, _ = header
             size = length + LENGTH_FROM
             if magic != MAGIC or size < HEADER_SIZE or delta < 0:
-                self.problem = "what stands there is not the header of a batch"
+                self.problem = "the batch header is invalid"
                 return
             if base_offset >= below:
                 return
@@ -88,7 +84,7 @@ class BatchScan:
                 return
             if check:
                 if base_offset < self.next_offset:
-                    self.problem = f"offset {base_offset} stands behind offset {self.next_offset - 1}"
+                    self.problem = f"offset {base_offset} follows offset {self.next_offset - 1}"
                     return
                 if available < size:
                     chunk, chunk_start, begin = self._read(position, max(size, self.chunk)), position, 0

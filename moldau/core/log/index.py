@@ -1,13 +1,13 @@
-"""Sparse indexes of a segment: offset to position, and timestamp to offset. Kafka's files.
+"""The sparse offset and time indexes of a segment, in Kafka's formats.
 
-Lives here: entries in memory until they are flushed, look-up in both parts, cutting and checking. A file
-is opened for a look-up and closed again, so that a thousand segments cost no descriptor.
+New entries stay in memory until they are flushed. A file is opened for each lookup, so that segments hold no
+descriptors for their indexes.
 
     .index      int32 last offset of a batch, relative to the segment's base | int32 position of that batch
     .timeindex  int64 largest timestamp so far | int32 relative last offset of the batch that has it
 
-Crash story: entries reach the file at a checkpoint, before the point that vouches for them. What stands
-behind that point after a crash is cut off and made again from the log.
+Entries are written before the checkpoint that covers them. After a crash, later entries are dropped and rebuilt from
+the log.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from moldau.core.base.files import Files
 
 Entry = tuple[int, int]
 
-# Files up to this size are read whole for a look-up; larger ones are halved by single reads.
+# Ranges up to this size are read at once; larger ones are narrowed by binary search.
 _READ_WHOLE = 4096
 
 
 class SparseIndex(ABC):
-    """Pairs of rising numbers; the first one is searched for."""
+    """Pairs of ascending numbers, searched by the first."""
 
     layout: ClassVar[struct.Struct]
 
@@ -45,15 +45,12 @@ class SparseIndex(ABC):
         return self.flushed + len(self._tail)
 
     def unflushed(self, below: int) -> bytes:
-        """Entries with offsets below `below` that the file lacks, as bytes for `flushed * layout.size`.
-
-        `mark_flushed` once they are there.
-        """
+        """The encoded unwritten entries below the offset `below`; they belong at `flushed * layout.size`."""
         pack, field = self.layout.pack, self._offset_field
         return b"".join([pack(*self._relative(entry)) for entry in self._tail if entry[field] < below])
 
     def mark_flushed(self, size: int) -> None:
-        """`size` bytes of what `unflushed` gave are in the file."""
+        """Record that `size` bytes from `unflushed` were written."""
         count = size // self.layout.size
         self.flushed += count
         del self._tail[:count]
@@ -70,7 +67,7 @@ class SparseIndex(ABC):
         return self._floor_in_file(key)
 
     def load(self) -> bool:
-        """Take the file as it is. False when it is missing or breaks the format: it has to be made again."""
+        """Open the existing file. Returns False if it is missing or malformed and must be rebuilt."""
         self._tail.clear()
         self.flushed, self.last = 0, None
         if not self._files.exists(self.path):
@@ -82,7 +79,7 @@ class SparseIndex(ABC):
             if size % self.layout.size:
                 return False
             if count and not any(self._files.pread(handle, self.layout.size, (count - 1) * self.layout.size)):
-                # Kafka makes index files at full size and cuts them when it closes or rolls; after a crash zeros stay.
+                # Kafka preallocates index files and trims them on close or roll, so a crash leaves zeros.
                 count = self._count_before_zeros(handle, count)
             self.flushed = count
             if count:
@@ -101,10 +98,10 @@ class SparseIndex(ABC):
             self._cut_file(count)
 
     def keep(self, count: int) -> None:
-        """Keep the first `count` entries in memory; the file is cut when it is written the next time.
+        """Keep the first `count` entries, leaving the file to be truncated at its next write.
 
-        For a segment that a checkpoint has to take before any point can rise: cutting thousands of files takes longer
-        than all else a start does.
+        Only for a segment that is checkpointed before any checkpoint advances. Truncating thousands of files would
+        dominate the startup time.
         """
         if count >= len(self):
             return
@@ -123,19 +120,19 @@ class SparseIndex(ABC):
             self._cut_file(0)
 
     def trim_file(self) -> None:
-        """Cut from the file what does not belong to the index any more."""
+        """Truncate the file to the valid entries."""
         if self._files.exists(self.path):
             self._cut_file(self.flushed)
 
     def count_while(self, keep: int, field: int) -> int:
-        """How many leading entries have number `field` < `keep`: what `cut` is to be given. Both numbers rise."""
+        """The number of entries whose `field` is < `keep`, for use with `truncate`."""
         tail = self._tail
         if tail and tail[0][field] < keep:
             return self.flushed + bisect_left(tail, keep, key=itemgetter(field))
         return self._count_in_file(keep, field)
 
     def last_below(self, keep: int, field: int) -> Entry | None:
-        """The last entry whose number `field` is < `keep`, or None. Both numbers rise."""
+        """The last entry whose `field` is < `keep`, or None."""
         tail = self._tail
         if tail and tail[0][field] < keep:
             return tail[bisect_left(tail, keep, key=itemgetter(field)) - 1]
@@ -146,11 +143,11 @@ class SparseIndex(ABC):
 
     @abstractmethod
     def _relative(self, entry: Entry) -> Entry:
-        """An entry as the file has it."""
+        """The entry with an offset relative to the base offset, as stored."""
 
     @abstractmethod
     def _absolute(self, entry: Entry) -> Entry:
-        """An entry of the file with its offset in full."""
+        """The stored entry with an absolute offset."""
 
     def _append(self, entry: Entry) -> None:
         self._tail.append(entry)
@@ -162,7 +159,7 @@ class SparseIndex(ABC):
         return self._absolute((first, second))
 
     def _count_before_zeros(self, handle: int, count: int) -> int:
-        """How many of `count` entries stand before the zeros at the end: only an index's first entry may be zero."""
+        """The number of entries before the trailing zeros. Only the first entry of an index can be all zeros."""
         size, low, high = self.layout.size, 0, count
         while low < high:
             middle = (low + high) // 2
@@ -195,9 +192,9 @@ class SparseIndex(ABC):
         return self._search_file(keep, field)[0]
 
     def _search_file(self, keep: int, field: int) -> tuple[int, Entry | None]:
-        """How many entries of the file have a number `field` < `keep`, and the last of them.
+        """The number of entries in the file whose `field` is < `keep`, and the last of them.
 
-        Every Fetch that begins where none ended comes here: only what is compared is decoded.
+        Every Fetch at an uncached offset gets here, so only compared entries are decoded.
         """
         low, high = 0, self.flushed  # the answer is in [low, high]
         if not high:
@@ -256,7 +253,7 @@ class TimeIndex(SparseIndex):
     __slots__ = ()
 
     def append(self, timestamp: int, offset: int) -> None:
-        """Add an entry if it says something new."""
+        """Add an entry if its timestamp is larger than the last."""
         last = self.last
         if last is None or timestamp > last[0]:
             self._append((timestamp, offset))

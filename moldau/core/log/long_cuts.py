@@ -1,18 +1,17 @@
-"""Cutting much off a log without blocking the loop.
+"""Truncates a log without blocking the loop for long.
 
-`cutting.py` cuts at once. Two things can make that long: the kernel gives up what goes and brings what stays to the
-disk, and the producers at the new end are learned again from the batches behind their last snapshot. So a long cut has
-three steps:
+A truncation is slow if the kernel must free or sync many bytes, or if the producer state must be rebuilt from a distant
+snapshot. It then runs in three steps:
 
-1. the batches are hopped over, some in each turn of the loop, and a snapshot of the producers is written there;
-2. a worker shortens the files and syncs them;
-3. the rest is cut at once.
+1. Scan the batch headers, a few per loop turn, and write a producer snapshot at the new end.
+2. Truncate and sync the segment files on a thread.
+3. Finish with an ordinary truncation, which is now fast.
 
-During the first step the log is as it was, so it can be given up. From the second on it has to be brought to its end:
-whoever takes the log over calls `finish`. Nobody appends meanwhile, and nobody reads behind the new end.
+During step 1 the log is unchanged and the truncation can be cancelled. From step 2 on it must be completed: whoever
+takes over the log calls `finish`. Meanwhile nothing is appended, and nothing is read after the new end.
 
-Crash story: no point vouches for what lies behind the new end when the files become shorter, so the next start finds a
-log that ends somewhere behind it, with a batch that may be torn; its leader has it cut again.
+The checkpoints are lowered before step 2. After a crash the log ends at or after the new end, possibly with a torn
+batch, and its leader makes it truncate again.
 """
 
 from __future__ import annotations
@@ -36,25 +35,25 @@ from moldau.core.log.segment import Segment
 
 logger = logging.getLogger(__name__)
 
-LONG_BYTES = 8 * MIB  # to give up or to sync: some milliseconds
-FAR_BYTES = 128 * KIB  # to hop over: two thousand batches at most
+LONG_BYTES = 8 * MIB  # freeing or syncing this much takes some milliseconds
+FAR_BYTES = 128 * KIB  # scanning this much means at most 2,000 batches
 
-# What one turn of the loop hops over.
+# The limits of the scan per loop turn.
 SLICE_BATCHES = 500
 SLICE_BYTES = MIB
 
 
 class Around(NamedTuple):
-    """What a long cut needs of the log directory."""
+    """What a background truncation needs from the log directory."""
 
     worker: Worker
     call_soon: Callable[[Callable[[], None]], object]
     lower_points: Callable[[PartitionLog, int], None]
-    on_failure: Callable[[str], None]  # hears that the disk cannot be trusted
+    on_failure: Callable[[str], None]  # takes the directory offline
 
 
 class LongCut:
-    """One of them. `slices`: how many turns of the loop it took so far."""
+    """One background truncation. `slices` counts its loop turns."""
 
     def __init__(self, log: PartitionLog, offset: int, around: Around) -> None:
         self.slices = 0
@@ -63,17 +62,17 @@ class LongCut:
         self._around = around
         self._generation = log.generation
         self._over = False
-        self._sizes: dict[Segment, int] = {}  # what is to be left of segments whose files become shorter
+        self._sizes: dict[Segment, int] = {}  # the new sizes of the segments that shrink
         self._lock = Lock()  # held while the worker shortens a file
 
     def begin(self) -> None:
-        """Go on in the background until `log.long_cut` is None again."""
+        """Start. `log.truncation` is set until it is finished."""
         self._log.give_up_room()
         self._log.long_cut = self
         self._go_on(self._learn())
 
     def finish(self) -> None:
-        """End it now: by cutting, if the files may be shorter already. Blocks then."""
+        """Cancel it, or complete it now (blocking) if files may already be truncated."""
         with self._lock:
             over, self._over = self._over, True
         if over:
@@ -89,16 +88,16 @@ class LongCut:
                 segment.offsets.cut(segment.offsets.count_while(self._offset, 0))
             log.truncate_to(self._offset)
         except (OSError, CorruptData) as error:
-            self._around.on_failure(f"{log.directory} cannot be cut: {error}")
+            self._around.on_failure(f"{log.directory} cannot be truncated: {error}")
 
     @property
     def _is_late(self) -> bool:
-        """The log changed meanwhile, or changes its place: whoever wanted the cut looks anew."""
+        """Whether the log has changed or is moving. The requester must then decide again."""
         log = self._log
         return self._over or log.offline or log.generation != self._generation or log.in_flight is not None
 
     def _go_on(self, learning: Iterator[ProducerStates | None]) -> None:
-        """Hop over the next batches; the last thing that `learning` gives is the producers."""
+        """Scan the next batches. The last item of `learning` is the producer state."""
         log = self._log
         if self._is_late:
             self.finish()
@@ -107,7 +106,7 @@ class LongCut:
         try:
             producers = next(learning)
         except (OSError, CorruptData) as error:
-            logger.warning("%s: its producers are learned again at once: %s", log.directory, error)
+            logger.warning("%s: rebuilding its producer state in the background failed: %s", log.directory, error)
             self._shorten()
             return
         if producers is None:
@@ -127,7 +126,7 @@ class LongCut:
         self._shorten()
 
     def _learn(self) -> Iterator[ProducerStates | None]:
-        """The producers as they were at the new end. Raises OSError, CorruptData."""
+        """Rebuild the producer state as of the new end offset. Raises OSError, CorruptData."""
         log, end = self._log, self._offset
         producers = ProducerStates()
         known = _newest_snapshot(log, end)
@@ -142,7 +141,7 @@ class LongCut:
                 begin = segment.find(start, segment.size)
                 if begin is None:
                     continue
-                # Aborted transactions are in the index of the segment already: here nobody wants them.
+                # A throwaway segment: the real one has already indexed these aborted transactions.
                 beside = Segment(log.files, log.directory, segment.base_offset)
                 scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
                 seen, seen_to = 0, begin
@@ -172,7 +171,7 @@ class LongCut:
         except (OSError, CorruptData) as error:
             _release(held)
             self.finish()
-            logger.warning("%s cannot be cut: %s", log.directory, error)
+            logger.warning("%s cannot be truncated: %s", log.directory, error)
             return
         log.fence()
         log.epochs_under_way += 1  # so that no checkpoint touches its files
@@ -181,7 +180,7 @@ class LongCut:
         self._around.worker.submit(partial(self._shorten_files, pieces), partial(self._shortened, held))
 
     def _shorten_files(self, pieces: list[tuple[OpenFile, int]]) -> None:
-        """On the worker."""
+        """Runs on a thread."""
         files = self._log.files
         for file, size in pieces:
             with self._lock:
@@ -193,12 +192,12 @@ class LongCut:
     def _shortened(self, held: list[OpenFile], _: object, failure: BaseException | None) -> None:
         _release(held)
         if failure is not None:
-            self._around.on_failure(f"{self._log.directory} cannot be cut: {failure}")
+            self._around.on_failure(f"{self._log.directory} cannot be truncated: {failure}")
         self.finish()
 
 
 def cut(log: PartitionLog, offset: int, around: Around) -> None:
-    """Cut `log` at `offset`, now or in the background. Raises OSError."""
+    """Truncate `log` at `offset`: now if that is fast, otherwise in the background. Raises OSError."""
     offset = log.batch_start(max(offset, log.start_offset))
     if _is_long(log, offset):
         LongCut(log, offset, around).begin()
@@ -217,12 +216,12 @@ def _is_long(log: PartitionLog, offset: int) -> bool:
 
 
 def _bytes_from(log: PartitionLog, base_offset: int, position: int) -> int:
-    """How much is in the files behind `position` of the segment that begins at `base_offset`."""
+    """The bytes of the log after `position` in the segment `base_offset`."""
     return sum(segment.size for segment in log.segments if segment.base_offset >= base_offset) - position
 
 
 def _newest_snapshot(log: PartitionLog, offset: int) -> int | None:
-    """The newest snapshot of the producers that is not behind `offset`."""
+    """The offset of the latest producer snapshot at or before `offset`."""
     first = log.segments[0].base_offset
     return max((each for each in log.snapshot_offsets if first <= each <= offset), default=None)
 

@@ -1,10 +1,8 @@
-"""Partitions that move from one log directory to another, while they are written and read.
+"""Moves partitions between log directories while they are written and read (AlterReplicaLogDirs).
 
-Lives here: what goes on on the loop. The files of a log are copied round by round, beginning with the oldest; what is
-written meanwhile comes with a later round. Once little is missing, the log's writes are held between two of them (what
-is appended is gathered as always), the rest is copied, the directories change their names, and the same log goes on in
-its new place: offsets, indexes, producers and whoever waits are not touched. What a worker does, and what a crash
-leaves, is `copying.py`'s.
+The files are copied in rounds, oldest first. When little is left, the log's writes are paused (appends are still
+buffered), the rest is copied, and the directories are renamed. The same log object continues in the new directory, with
+its offsets, indexes, producer state and waiters.
 """
 
 from __future__ import annotations
@@ -33,19 +31,19 @@ logger = logging.getLogger(__name__)
 Key = tuple[str, int]
 
 ROUND_BYTES = 16 * MIB
-LAST_BYTES = MIB  # with so much missing the log's writes are held: they wait for some milliseconds
-ATTEMPTS = 5  # steps that failed in a row, before it is given up
+LAST_BYTES = MIB  # writes pause for some milliseconds once this little is left
+ATTEMPTS = 5  # consecutive failures before the move is cancelled
 
 
 class _There(NamedTuple):
-    """What the new place has after a round: bytes of segments, and of the files beside them by what they are of."""
+    """What is copied after a round: the bytes of each segment, and of each index and snapshot."""
 
     segments: dict[Segment, int]
     small: dict[object, int]
 
 
 class Move:
-    """One partition on its way. All methods run on the loop."""
+    """The move of one partition. All methods run on the loop."""
 
     def __init__(self, log: PartitionLog, source: LogDirectory, target: LogDirectory, moves: Moves) -> None:
         name = names.moving_directory(log.topic, log.partition, target.random(16), names.FUTURE_SUFFIX)
@@ -54,15 +52,15 @@ class Move:
         self.target = target
         self.over = False
         self.swapping = False
-        self.newcomers: list[tuple[LogWriter, PartitionLog]] = []  # a log of the same name, made meanwhile
+        self.newcomers: list[tuple[LogWriter, PartitionLog]] = []  # new logs of the same name
         self._moves = moves
         self._path = f"{target.path}/{name}"
         self._copied: dict[Segment, int] = {}
-        self._small: dict[object, int] = {}  # files beside the segments that are there, by what they are of
+        self._small: dict[object, int] = {}  # copied bytes by index, or by snapshot offset
         self._busy = False
         self._failures = 0
-        self._start = 0  # where the log begins, as its new place knows it
-        self._point = 0  # everything below is whole, with indexes and producers
+        self._start = 0  # the log start offset that the target has persisted
+        self._point = 0  # the recovery point for the target
 
     @property
     def key(self) -> Key:
@@ -70,12 +68,12 @@ class Move:
 
     @property
     def size(self) -> int:
-        """Bytes that are there."""
+        """The bytes copied so far."""
         return sum(self._copied.values())
 
     @property
     def lag(self) -> int:
-        """Records that are missing, in whole segments but for the last."""
+        """The offset lag of the copy. A partly copied segment counts in full."""
         log = self.log
         for segment in log.segments:
             if self._copied.get(segment, 0) < segment.size:
@@ -83,7 +81,7 @@ class Move:
         return log.end_offset - log.written_offset
 
     def go_on(self) -> None:
-        """Take the next step, unless one is under way."""
+        """Start the next step, unless one is running."""
         if self._busy or self.over:
             return
         log = self.log
@@ -98,7 +96,7 @@ class Move:
             self.source.writer.when_free(log, self._hold)
 
     def end(self) -> None:
-        """It comes to nothing, or was asked for no longer: the partition stays where it is."""
+        """Cancel the move; the partition stays where it is."""
         if self.over or self.swapping:
             return
         self.over = True
@@ -107,7 +105,7 @@ class Move:
             self._sweep()
 
     def _sweep(self) -> None:
-        """Nobody writes to the copy any more: it goes."""
+        """Delete the copy, once nothing writes to it."""
         if not self.target.offline and self.target.files.exists(self._path):
             self.target.removals.tree(self._path, 0)
 
@@ -124,7 +122,10 @@ class Move:
         self._moves.worker.submit(partial(copy, self.log.worker_files, work), partial(self._round_done, held, there))
 
     def _round(self, room: int) -> tuple[Round, list[OpenFile], _There]:
-        """What to copy next, up to `room` bytes; the files that are open for it; what is there then. Raises OSError."""
+        """Plan a round of up to `room` bytes. Also returns the files it holds open and the state after it.
+
+        Raises OSError.
+        """
         log = self.log
         there = {segment: self._copied[segment] for segment in log.segments if segment in self._copied}
         bases = {segment.base_offset for segment in log.segments}
@@ -151,11 +152,11 @@ class Move:
             raise
         beside = [each for each in self._beside(there) if self._small.get(each[0]) != each[2]]
         small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in beside]
-        # A checkpoint may write more of an index while this is copied: what counts is what there was to copy.
+        # A checkpoint may extend an index during the copy, so record the planned size.
         return Round(pieces, small, gone), held, _There(there, {what: size for what, _, size in beside})
 
     def _beside(self, there: dict[Segment, int]) -> Iterator[tuple[object, str, int]]:
-        """Indexes of whole segments, and snapshots: what each is of, its path, and its size (-1: all of it)."""
+        """(key, path, size) of the indexes of fully copied segments and of the snapshots; a size of -1 means all."""
         for segment in self.log.segments:
             if there.get(segment, 0) == segment.size:
                 for index in (segment.offsets, segment.times, segment.aborted):
@@ -180,19 +181,19 @@ class Move:
             self._moves.round_done(self, size)
 
     def _failed(self, failure: BaseException) -> None:
-        """Files may have gone meanwhile, by retention or compaction: another look finds others."""
+        """Count a failure. Retention or compaction may have deleted files, so a retry can succeed."""
         self._failures += 1
         self._busy = False
         if self.over:
             self._sweep()
         elif self._failures >= ATTEMPTS:
-            logger.warning("%s does not move to %s: %s", self.log.directory, self.target.path, failure)
+            logger.warning("%s could not be moved to %s: %s", self.log.directory, self.target.path, failure)
             self.end()
 
     # The swap.
 
     def _hold(self) -> None:
-        """Between two writes of the log: nothing more is written of it until it is in its new place."""
+        """Pause the log's writes until it is in the new directory. Called between two writes."""
         log = self.log
         settled = all(not segment.suffix for segment in log.segments)
         if (
@@ -208,11 +209,11 @@ class Move:
         self._busy = self.swapping = True
         self.source.writer.hold(log)
         log.epochs_under_way += 1  # so that no checkpoint touches its files
-        # What was asked of its files before comes to its end first.
+        # Wait for the file operations that are already queued.
         self.source.in_background(_nothing, self._quiet)
 
     def _quiet(self, _: object, _failure: BaseException | None) -> None:
-        """The new place has to know where the log begins, or deleted records would come back."""
+        """Persist the log start offset in the target first, or deleted records could reappear."""
         checkpoints = self.source.checkpoints
         self._start = self.log.start_offset
         self._point = max(checkpoints.recovery_points.get(self.key, 0), checkpoints.written_points.get(self.key, 0))
@@ -245,7 +246,7 @@ class Move:
             (f"{self._path}/{names.PARTITION_FILE}", encode_partition_metadata(log.topic_id)),
             (f"{self._path}/{names.EPOCHS_FILE}", encode_epochs(log.leader_epochs.entries)),
         ]
-        contents += [  # their names say where an emptied log goes on, and where a compacted one begins
+        contents += [  # empty segments: their names record the end of an emptied log or the start of a compacted one
             (f"{self._path}/{names.segment_file(segment.base_offset, names.LOG_SUFFIX)}", b"")
             for segment in log.segments
             if not segment.size
@@ -263,7 +264,7 @@ class Move:
     def _arrived(
         self, held: list[OpenFile], arrival: Arrival | None, _: object = None, failure: BaseException | None = None
     ) -> None:
-        """The files are there, or all is as before."""
+        """Finish the swap: it has either succeeded or changed nothing."""
         _release(held)
         log, source = self.log, self.source
         self.target.arriving.discard(log)
@@ -295,7 +296,7 @@ class Move:
             writer.resume(newcomer)
 
     def _take_back(self) -> None:
-        """Workers reach the files in the old place again; of syncs that were on their way nothing is known."""
+        """Give background jobs access to the old directory again, and repeat syncs whose result is unknown."""
         log = self.log
         log.fence()
         log.await_sync()
@@ -303,7 +304,7 @@ class Move:
             log.keeper.request_sync(log)
 
     def _remove(self, directory: LogDirectory, path: str) -> None:
-        """What is there is of a partition that was deleted meanwhile: its name is free at once."""
+        """Delete the directory of a partition that was deleted during the swap, freeing its name at once."""
         if not directory.files.exists(path):
             return
         name = names.deleted_directory(*self.key, directory.random(16))
@@ -311,7 +312,7 @@ class Move:
         directory.removals.tree(f"{directory.path}/{name}", 0)
 
     def _settle_in(self) -> None:
-        """The log goes on in its new place."""
+        """Switch the log to the target directory."""
         log, source, target, key = self.log, self.source, self.target, self.key
         pointed = source.checkpoints.recovery_points.get(key, 0) > 0
         del source.logs[key]
@@ -324,7 +325,7 @@ class Move:
         log.fence()
         target.logs[key] = log
         source.erase_offsets(log, pointed=pointed)
-        # All is synced here, and what the old point vouched for came along.
+        # Everything is synced, including the files that the old checkpoint covered.
         target.checkpoints.recovery_points[key] = self._point
         target.checkpoints.take(recovery=True)
         target.writer.resume(log)
@@ -333,13 +334,13 @@ class Move:
         self._moves.ended(self)
         self._moves.on_moved(log, target)
         if log.start_offset != self._start:
-            target.when_starts_saved(_unheard)  # retention went on meanwhile
+            target.when_starts_saved(_unheard)  # retention advanced it meanwhile
         if log.listener is not None:
             log.listener.on_synced()
 
 
 class Moves:
-    """The moves of one broker. `rate`: how many bytes a second they may copy; `is_cleaned`: by compaction, just now."""
+    """The moves of one broker. `rate` returns the limit in bytes per second; `is_cleaned` tests for compaction."""
 
     def __init__(
         self, worker: Worker, clock: Clock, rate: Callable[[], int], is_cleaned: Callable[[PartitionLog], bool]
@@ -350,21 +351,21 @@ class Moves:
         self._clock = clock
         self._rate = rate
         self._moves: dict[Key, Move] = {}
-        self._next: dict[Key, LogDirectory] = {}  # asked for while a log was changing its place
+        self._next: dict[Key, LogDirectory] = {}  # moves requested during a swap
         self._due_ms = 0
         self._stopped = False
 
     @property
     def swapping(self) -> bool:
-        """Some log is changing its place at this moment: soon it is not."""
+        """Whether any move is in its short final step."""
         return any(move.swapping for move in self._moves.values())
 
     def to(self, directory: LogDirectory) -> Iterator[Move]:
-        """What is on its way into a directory."""
+        """The moves into a directory."""
         return (move for move in self._moves.values() if move.target is directory)
 
     def begin(self, log: PartitionLog, source: LogDirectory, target: LogDirectory) -> None:
-        """Have a log move from its directory to another. To where it is: nothing goes on any more."""
+        """Start moving a log. If `target` is its current directory, cancel any move."""
         key = (log.topic, log.partition)
         going = self._moves.get(key)
         if going is not None and going.target is target and going.log is log:
@@ -379,27 +380,27 @@ class Moves:
             move.go_on()
 
     def made(self, log: PartitionLog, directory: LogDirectory) -> None:
-        """A new log has the name of one that was deleted while it changed its place: its files wait for that."""
+        """Pause a new log while a deleted log of the same name is still being swapped."""
         move = self._moves.get((log.topic, log.partition))
         if move is not None and move.swapping:
             directory.writer.hold(log)
             move.newcomers.append((directory.writer, log))
 
     def tick(self, now_ms: int) -> None:
-        """Go on with what waits; `now_ms` is monotonic. To be called often."""
+        """Continue waiting moves. Call it often, with monotonic time."""
         if not self._stopped and now_ms >= self._due_ms:
             for move in list(self._moves.values()):
                 move.go_on()
 
     def round_done(self, move: Move, size: int) -> None:
-        """`size` bytes were copied: the next ones follow when the rate allows it."""
+        """Account for `size` copied bytes, and continue if the rate allows it."""
         now_ms = self._clock.monotonic_ms()
         self._due_ms = max(self._due_ms, now_ms) + size * 1000 // max(self._rate(), 1)
         if now_ms >= self._due_ms and not self._stopped:
             move.go_on()
 
     def ended(self, move: Move) -> None:
-        """It is over, one way or the other."""
+        """Forget a completed or cancelled move, and start one that was requested meanwhile."""
         if self._moves.get(move.key) is move:
             del self._moves[move.key]
         target = self._next.pop(move.key, None)
@@ -408,7 +409,7 @@ class Moves:
             self.begin(move.log, home, target)
 
     def stop(self) -> None:
-        """The broker ends: nothing more is copied. The next start goes on."""
+        """Stop copying for shutdown. The next start resumes the moves."""
         self._stopped = True
 
 
@@ -418,12 +419,12 @@ def _release(held: list[OpenFile]) -> None:
 
 
 def _nothing() -> None:
-    """Only its turn matters."""
+    """A barrier in the file thread's queue."""
 
 
 def _unheard(_saved: bool) -> None:
-    """The next start would apply retention once more."""
+    """Ignore a failure: the next start applies retention again."""
 
 
 def _ignore(_log: PartitionLog, _directory: LogDirectory) -> None:
-    """Nobody has to know."""
+    """The default callback."""

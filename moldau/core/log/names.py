@@ -1,14 +1,12 @@
-"""Names of files and directories in a log directory: Kafka's.
+"""The names of files and directories in a log directory, as in Kafka.
 
-Lives here: making and parsing names. Nothing here looks at a disk.
-
-    <log dir>/orders-0/                       partition 0 of topic "orders"
-    <log dir>/orders-0/00000000000000000042.log, .index, .timeindex, .snapshot
-    <log dir>/orders-0.4e1c...-delete/        a deleted partition whose files are still to go
-    <log dir>/orders-0.4e1c...-future/        a copy that grows until the partition lives here: see `copying.py`
-    <log dir>/orders-0.4e1c...-moved/         a partition that lives in another log directory by now (ours alone)
-    <log dir>/orders-0.4e1c...-stray/         a partition that the metadata does not know, left to the operator
-    <log dir>/orders-0.<topic id>-damaged/    the old files of a replica that is being copied again (ours alone)
+<log dir>/orders-0/                       partition 0 of topic "orders"
+<log dir>/orders-0/00000000000000000042.log, .index, .timeindex, .snapshot
+<log dir>/orders-0.4e1c...-delete/        a deleted partition whose files are not removed yet
+<log dir>/orders-0.4e1c...-future/        a partition that is being moved here
+<log dir>/orders-0.4e1c...-moved/         a partition that was moved to another log directory (Moldau only)
+<log dir>/orders-0.4e1c...-stray/         a partition that the metadata does not know, left to the operator
+<log dir>/orders-0.<topic id>-damaged/    the old files of a replica that is being copied again (Moldau only)
 """
 
 from __future__ import annotations
@@ -60,12 +58,11 @@ _SEGMENT_FILE = re.compile(r"(\d{20})(\.log|\.index|\.timeindex|\.snapshot|\.txn
 
 
 def partition_directory(topic: str, partition: int) -> str:
-    """The directory's name of a partition."""
     return f"{topic}-{partition}"
 
 
 def parse_partition_directory(name: str) -> tuple[str, int] | None:
-    """Topic and partition behind a directory's name, or None for anything else."""
+    """The topic and partition of a directory name, or None for other names."""
     match = _PARTITION.fullmatch(name)
     if match is None or name.endswith((DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX)):
         return None
@@ -79,22 +76,22 @@ def deleted_directory(topic: str, partition: int, unique: bytes) -> str:
 
 
 def deleted_stem(topic: str, partition: int) -> str:
-    """What all names from `deleted_directory` for a partition have before their last dot."""
+    """The part before the last dot, which all `deleted_directory` names of a partition share."""
     return deleted_directory(topic, partition, bytes(16)).rpartition(".")[0]
 
 
 def is_deleted_directory(name: str) -> bool:
-    """Whether `name` is what `deleted_directory` makes."""
+    """Whether `name` is a `deleted_directory` name."""
     return _DELETED.fullmatch(name) is not None
 
 
 def moving_directory(topic: str, partition: int, unique: bytes, suffix: str) -> str:
-    """The name of a copy on its way (FUTURE_SUFFIX), or of what it left (MOVED_SUFFIX). May be too long for a disk."""
+    """The name of a move's copy (FUTURE_SUFFIX) or old directory (MOVED_SUFFIX). It may exceed NAME_MAX."""
     return f"{topic}-{partition}.{unique.hex()}{suffix}"
 
 
 def parse_moving_directory(name: str) -> tuple[str, int, str] | None:
-    """Topic, partition and suffix behind a name that `moving_directory` made."""
+    """The topic, partition and suffix of a `moving_directory` name."""
     match = _MOVING.fullmatch(name)
     return None if match is None else (match[1], int(match[2]), match[3])
 
@@ -123,7 +120,7 @@ def segment_file(base_offset: int, suffix: str) -> str:
 
 
 def parse_segment_file(name: str) -> tuple[int, str] | None:
-    """Base offset and suffix behind a file's name, or None for files that are not a segment's."""
+    """The base offset and suffix of a segment file's name, or None for other names."""
     match = _SEGMENT_FILE.fullmatch(name)
     return None if match is None else (int(match[1]), match[2])
 

@@ -1,7 +1,4 @@
-"""What a log directory says of itself when it is opened: its identity, its checkpoints, its partitions; and its lock.
-
-Lives here: locking and reading. What follows from it is `directory.py`'s.
-"""
+"""Locks a log directory at startup and reads its identity, checkpoints and partition directories."""
 
 from __future__ import annotations
 
@@ -21,11 +18,11 @@ Key = tuple[str, int]
 
 
 class DirectoryInUse(StorageError):
-    """Another process has the directory."""
+    """Another process holds the directory's lock."""
 
 
 def take_lock(files: Files, root: str) -> int:
-    """Lock the directory against every other process; the lock's handle. Raises DirectoryInUse, OSError."""
+    """Lock the directory and return the lock's handle. Raises DirectoryInUse, OSError."""
     try:
         return files.lock(f"{root}/{names.LOCK_FILE}")
     except BlockingIOError as error:
@@ -35,7 +32,7 @@ def take_lock(files: Files, root: str) -> int:
 
 
 def read_meta(files: Files, root: str) -> MetaProperties | None:
-    """Whose directory it is; None for a new one. Raises StorageError, OSError."""
+    """Read meta.properties; None for an unformatted directory. Raises StorageError, OSError."""
     path = f"{root}/{names.META_FILE}"
     if not files.exists(path):
         return None
@@ -46,26 +43,26 @@ def read_meta(files: Files, root: str) -> MetaProperties | None:
 
 
 def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
-    """An offset checkpoint; nothing when it cannot be used. Raises OSError."""
+    """Read an offset checkpoint; empty if it is missing or malformed. Raises OSError."""
     path = f"{root}/{name}"
     if not files.exists(path):
         return {}
     content = files.read_file(path)
     if not content:
-        return {}  # Kafka makes the file before it has anything to say
+        return {}  # Kafka creates the file empty
     try:
         return decode_offsets(content)
     except CorruptData as error:
-        logger.warning("%s is not used: %s", path, error)
+        logger.warning("ignoring %s: %s", path, error)
         return {}
 
 
 def forget_others(
     files: Files, root: str, name: str, known: Set[Key], offsets: dict[Key, int] | None = None
 ) -> dict[Key, int]:
-    """An offset checkpoint without partitions that are not here: it must not speak for the next ones of their names.
+    """Remove absent partitions from an offset checkpoint, so that new ones of the same name do not inherit offsets.
 
-    `offsets`: its content, if it was read already. Raises OSError, except on a full disk: then the file stays as it is.
+    `offsets` is its content, if already read. Raises OSError, except on a full disk, where the file stays unchanged.
     """
     if offsets is None:
         offsets = read_offsets(files, root, name)
@@ -76,14 +73,14 @@ def forget_others(
         except OSError as error:
             if disk_is_lost(error):
                 raise
-            logger.warning("%s/%s still speaks of deleted partitions: %s", root, name, error)
+            logger.warning("%s/%s still lists deleted partitions: %s", root, name, error)
     return kept
 
 
 class FoundDirectories(NamedTuple):
-    """What a log directory holds: `left` are paths that are still to go, `unfinished` partitions on their way here.
+    """The content of a log directory: `left` are paths to delete, `unfinished` are partitions that were moving here.
 
-    `undecided`: partitions that may live here, or in a log directory that is not there.
+    `undecided` partitions belong either here or in a log directory that is missing.
     """
 
     keys: list[Key]
@@ -94,9 +91,9 @@ class FoundDirectories(NamedTuple):
 
 
 def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> FoundDirectories:
-    """The partitions that have a directory, and what a crash left. Raises OSError.
+    """List the partitions and the leftovers of a crash. Raises OSError.
 
-    `siblings`: the broker's other log directories, where a partition may live that was about to leave this one.
+    `siblings` are the broker's other log directories, to which a partition may have moved.
     """
     found = FoundDirectories([], [], [], [], {})
     for name in files.list(root):
@@ -118,14 +115,14 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
         elif (damaged := names.parse_damaged_directory(name)) is not None:
             found.damaged[damaged] = path
         elif name.endswith(names.STRAY_SUFFIX):
-            logger.warning("%s is left alone: no topic had this partition; delete it if nobody misses it", path)
+            logger.warning("ignoring %s: no topic has this partition; delete it if its data is not needed", path)
         elif name != "lost+found":
-            logger.warning("%s is left alone: its name is not that of a partition", path)
+            logger.warning("ignoring %s: it is not a partition directory", path)
     return found
 
 
 def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], found: FoundDirectories) -> None:
-    """A partition was about to live elsewhere: if it does, this is what it left, and else its only place."""
+    """Resolve a `-moved` directory: a leftover if the partition exists elsewhere, otherwise its only copy."""
     name = names.partition_directory(*key)
     if any(files.exists(f"{root}/{name}") for root in roots):
         found.left.append(path)
@@ -135,4 +132,4 @@ def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], found:
         found.keys.append(key)
     else:
         found.undecided.append(key)
-        logger.warning("%s is left alone until every log directory is there: it may have moved", path)
+        logger.warning("ignoring %s until all log directories are available: it may have moved", path)

@@ -1,7 +1,6 @@
-"""The log of one partition: append, roll, take back what could not be written, cut.
+"""The log of one partition (Kafka's UnifiedLog): append, roll, roll back failed writes, truncate.
 
-Lives here: offsets, the gather of one loop turn, and the rules by which segments begin and end. Reading is
-`stored.py`'s, the disk `writer.py`'s: nothing here writes, except `truncate_to` and `advance_start_offset`.
+Appends get their offsets and are buffered; `LogWriter` writes each loop turn's buffer. Reading is in `LogReader`.
 
 Invariant: synced_offset <= written_offset <= end_offset, and each is a batch boundary.
 """
@@ -36,10 +35,10 @@ from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZ
 _PLAIN_MASK = 0x3F
 _PLAIN_LAST = 4
 
-NEWEST_MAX = 64 * KIB  # bytes of the latest write that are kept for followers
-_ONE_BATCH = 2  # pieces: the part that is written anew, and the rest
+NEWEST_MAX = 64 * KIB  # a last write up to this size is kept in memory for followers
+_ONE_BATCH = 2  # buffers per batch: the rewritten head and the rest
 
-# However sparse the index is to be, the writer gets to see what waits this often.
+# The writer checks its buffer limit at least this often, whatever index.interval.bytes is.
 LOOK_BYTES = MIB
 
 _unpack_header = HEADER.unpack_from
@@ -48,7 +47,7 @@ _crc32c = google_crc32c.value
 
 
 class Newest(NamedTuple):
-    """The latest write, while it is small: followers ask for just that, and need no file for it."""
+    """The last write, if it was small. Followers that are caught up fetch it without a file read."""
 
     log: PartitionLog
     offset: int
@@ -57,7 +56,7 @@ class Newest(NamedTuple):
 
 
 class LogListener(Protocol):
-    """Whoever waits for a partition's log; called on the loop."""
+    """Receives the events of a partition's log, on the loop."""
 
     def on_written(self) -> None:
         """`written_offset` moved."""
@@ -69,7 +68,7 @@ class LogListener(Protocol):
         """`start_offset` moved: older records are gone."""
 
     def on_failed(self, error: ErrorCode) -> None:
-        """Appends beyond `end_offset`, which has moved back, failed; once the log is `offline`, all that wait did."""
+        """Appends at or after the rolled-back `end_offset` failed. If the log is `offline`, all waiting ones did."""
 
 
 class RunningTruncation(Protocol):
@@ -80,34 +79,34 @@ class RunningTruncation(Protocol):
 
 
 class Keeper(Protocol):
-    """What a log needs of its writer."""
+    """The part of `LogWriter` that a log uses."""
 
     newest: Newest | None
 
     def touched(self, log: PartitionLog) -> None:
-        """`log` began to gather."""
+        """`log` has buffered appends."""
 
     def write_at_once(self, append: Callable[[], None]) -> None:
-        """Write what `append` brings when it returns."""
+        """Call `append` and write its batches immediately."""
 
     def request_sync(self, log: PartitionLog) -> None:
         """Sync what is written of `log`."""
 
     def truncate(self, log: PartitionLog, offset: int) -> None:
-        """Cut `log` on the disk and load it again."""
+        """Truncate `log` on the disk and reload it."""
 
     def cut(self, log: PartitionLog, offset: int) -> None:
-        """Cut `log` without blocking the loop for long."""
+        """Truncate `log` without blocking the loop for long."""
 
     def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
-        """`log` begins later; the files of `gone` are to be removed."""
+        """The log start offset advanced; delete the files of `gone`."""
 
     def lose(self, problem: str) -> None:
-        """The disk cannot be used any more."""
+        """Take the log directory offline."""
 
 
 class PartitionLog(StoredLog):
-    """See the module. Made by `LogDirectory`, which also recovers it."""
+    """A partition's log. `LogDirectory` creates and recovers it."""
 
     __slots__ = (
         "_active",
@@ -183,28 +182,28 @@ class PartitionLog(StoredLog):
         self.listener: LogListener | None = None
         self.offline = False
         self.deleted = False
-        self.replicated_offset = LONG_MAX  # up to where all in-sync replicas have it; no limit for an only replica
+        self.replicated_offset = LONG_MAX  # the end offset of all in-sync replicas; unlimited if alone
         self.under_replicated = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
-        self.last_watermark = 0  # the high watermark in the log's last role here, or of the last run's checkpoint
-        self.least_end = LONG_MAX  # the least offset where it was cut, since whoever wants to know has looked
-        self.append_time = NO_TIMESTAMP  # what LogAppendTime gave the last batch; -1 with CreateTime
-        self.appended_batches = self.appended_bytes = 0  # what was written since it is open
-        self.closed_in_order = False  # its files were whole and synced when it was loaded
-        self.recovered_end = -1  # where it ended after a crash, which may have taken more than its checkpoints show
-        self.identified = False  # partition.metadata has the topic's id, if only in the cache
-        self.unmade = False  # its file is to be made, though nothing is to be written into it yet
-        self.in_flight: Run | None = None  # a run the write worker has
-        self.long_cut: RunningTruncation | None = None  # goes on in the background; nobody appends meanwhile
-        self.held = False  # its gather waits for a sync round to end
+        self.last_watermark = 0  # the high watermark from its previous role or from the checkpoint
+        self.least_end = LONG_MAX  # the lowest end offset after a truncation, until a reader resets it
+        self.append_time = NO_TIMESTAMP  # the last batch's LogAppendTime; -1 with CreateTime
+        self.appended_batches = self.appended_bytes = 0  # written since it was opened
+        self.closed_in_order = False  # its files were complete and synced when it was loaded
+        self.recovered_end = -1  # the end offset after a crash, which may have lost uncheckpointed records
+        self.identified = False  # partition.metadata is written, though maybe not synced
+        self.unmade = False  # its segment file must be created although it is empty
+        self.in_flight: Run | None = None  # the write that the write thread has
+        self.long_cut: RunningTruncation | None = None  # no appends meanwhile
+        self.held = False  # its buffer waits for a sync round or a checkpoint
         self.unsynced: dict[Segment, None] = {}  # segments written to since their last sync
-        self.unindexed: dict[Segment, None] = {}  # segments written to since their indexes were
+        self.unindexed: dict[Segment, None] = {}  # segments with unwritten index entries
         self.captured: list[Segment] = []  # segments whose indexes a checkpoint is writing
-        self.snapshot_offsets: dict[int, bool] = {}  # producer snapshots there are, and if each is known to be whole
+        self.snapshot_offsets: dict[int, bool] = {}  # existing producer snapshots: whether known to be valid
         self.snapshots: list[tuple[int, bytes]] = []  # producer snapshots that a checkpoint is to write
         self.rolled = False
-        self.epochs_under_way = 0  # writes of its epoch checkpoint that a worker still has
-        self.generation = 0  # rises with `fence`: what a worker did for an older one no longer counts
-        self.worker_files = FencedFiles(files)  # for jobs on a worker: see `fencing.py`
+        self.epochs_under_way = 0  # background writes of its epoch checkpoint; blocks checkpoints
+        self.generation = 0  # incremented by `fence`, which invalidates background work
+        self.worker_files = FencedFiles(files)  # for background jobs
         self._lent_files: FencedFiles | None = None
         self._refusal: Refusal | None = None
         self._unsynced_since_ms: int | None = None
@@ -219,8 +218,8 @@ class PartitionLog(StoredLog):
         self._activate()
 
     def adopt(self, segments: list[Segment], start: int, end: int, epochs: LeaderEpochs) -> None:
-        """Take what recovery found on the disk."""
-        self.keeper.newest = None  # the offsets may get other records
+        """Take over the state that recovery loaded."""
+        self.keeper.newest = None  # its offsets may be reused
         self.segments = segments
         self.leader_epochs = epochs
         self.start_offset = start
@@ -231,7 +230,7 @@ class PartitionLog(StoredLog):
         self._activate()
 
     def forget_files(self) -> None:
-        """The files were cut, and are about to be loaded again."""
+        """Reset the file state after a truncation, before the log is reloaded."""
         self.close()
         self._opened.clear()
         self.unsynced.clear()
@@ -241,7 +240,7 @@ class PartitionLog(StoredLog):
         self.snapshot_offsets.clear()
 
     def fence(self) -> None:
-        """The files are about to change, or have changed their place: no job that a worker still has reaches them."""
+        """Invalidate all submitted background jobs, because the files are being changed or moved."""
         self.generation += 1
         self._fence_all()
         self.worker_files = FencedFiles(self.files)
@@ -249,7 +248,7 @@ class PartitionLog(StoredLog):
         self.unindexed.update((segment, None) for segment in captured if segment in self.segments)
 
     def lend_files(self) -> FencedFiles:
-        """Nobody but the caller reaches the files on a worker, until the next `fence`."""
+        """Give the caller exclusive background access to the files, until the next `fence`."""
         self.fence()
         self._lent_files, self.worker_files = self.worker_files, FencedFiles(self.files)
         self.worker_files.fence()
@@ -262,20 +261,20 @@ class PartitionLog(StoredLog):
             self._lent_files = None
 
     def await_sync(self) -> None:
-        """Whatever lies behind the synced offset has to be synced, as if it had just been written."""
+        """Mark everything after the synced offset as unsynced, as if it had just been written."""
         for segment, following in zip(self.segments, [*self.segments[1:], None], strict=True):
             if segment.size and (following is None or following.base_offset > self.synced_offset):
                 segment.durable = False
                 self.unsynced[segment] = self.unindexed[segment] = None
 
     def reconfigure(self, config: LogConfig) -> None:
-        """Take other options from the next append on."""
+        """Apply a new config, starting with the next append."""
         self.config = config
         self.durable = config.durable or self.topic == METADATA_TOPIC
         self._max_bytes = min(config.max_message_bytes, config.segment_size)
         self._append_time = config.log_append_time
         self.producers.gaps = config.conditional
-        self._time_limit = timestamps.BELOW_ALL  # the next append finds out
+        self._time_limit = timestamps.BELOW_ALL  # the next append recomputes it
         self._roll_at = config.segment_size
         if self.durable and self.synced_offset < self.written_offset:
             self.keeper.request_sync(self)
@@ -283,12 +282,12 @@ class PartitionLog(StoredLog):
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
     ) -> int | Duplicate | Refusal:
-        """Take one batch into this loop turn's write, and give its base offset.
+        """Buffer one batch for this loop turn's write, and return its base offset.
 
-        `batch` is the whole records field of one partition of a Produce request; it may be reused once this
-        returns. `internal` batches are our own: they may hold control records and have any size. A `transactional`
-        one is of a transaction that its coordinator knows; others that say so are refused.
-        A `Duplicate` is in the log already; its answer waits until the log is committed up to its end.
+        `batch` is one partition's records field of a Produce request; it may be reused after the call. `internal`
+        batches come from the broker and may hold control records and have any size. `transactional` means that the
+        coordinator knows the transaction; without it, transactional batches are rejected. A `DuplicateBatch` is already
+        in the log, and its response must wait until it is committed.
         """
         size = len(batch)
         if size < HEADER_SIZE:
@@ -345,10 +344,7 @@ class PartitionLog(StoredLog):
         return offset
 
     def append_checked(self, header: Header, head: bytes, tail: bytes) -> Refusal | None:
-        """Take a batch of another replica as it is: see `replicated.py`, which checked it.
-
-        `head` is what stands ahead of `tail`, the part that its checksum covers.
-        """
+        """Append a leader's batch unchanged, after `append_replicated` verified it. `tail` is the CRC-covered part."""
         if self._refusal is not None:
             return self._refusal
         base, _, epoch, _, _, _, delta, _, max_timestamp, producer_id, _, _, _ = header
@@ -378,15 +374,15 @@ class PartitionLog(StoredLog):
         return None
 
     def begin_at(self, offset: int) -> None:
-        """Let a new log, of which nothing was ever written, begin at `offset`."""
+        """Set the start offset of a new log that was never written."""
         if self.end_offset != self.segments[0].base_offset:
-            raise InvariantBroken(f"{self.directory} holds records: it cannot begin anew at {offset}")
+            raise InvariantBroken(f"{self.directory} holds records: it cannot restart at {offset}")
         self.adopt([Segment(self.files, self.directory, offset)], offset, offset, LeaderEpochs())
 
     def make_file(self) -> None:
-        """Have the file of an empty log made before anything is appended: its name says where the log begins.
+        """Create the segment file of an empty log now: only its name tells the next start where the log begins.
 
-        Nothing else does at the next start. `unmade` is over when it is there, or could not be made.
+        `file_pending` is cleared when that has succeeded or failed.
         """
         self.unmade = True
         self._begin(0)
@@ -402,30 +398,30 @@ class PartitionLog(StoredLog):
             return times.newest(self, upto)
 
     def cut_to(self, offset: int) -> None:
-        """Do as `truncate_to`, but have a long cut go on in the background, while there is a `long_cut`.
+        """Like `truncate_to`, but a slow truncation continues in the background while `truncation` is set.
 
-        Nobody reads behind `offset` any more. Raises OSError.
+        Nothing may be read after `offset` any more. Raises OSError.
         """
         if offset < self.end_offset and self.long_cut is None:
             self.keeper.cut(self, offset)
 
     def finish_cut(self) -> None:
-        """Somebody else takes the log over: it is whole when this returns, or offline."""
+        """Complete or cancel a background truncation before a role change. The log is then consistent or offline."""
         if self.long_cut is not None:
             self.long_cut.finish()
 
     def truncate_to(self, offset: int) -> None:
-        """Cut off the batch that holds `offset` and everything behind it. Blocks. Raises OSError.
+        """Remove the batch that contains `offset` and all later ones. Blocks. Raises OSError.
 
-        Nothing of this log is on its way to the disk: the caller waited for `written_offset` to be the end.
+        No write may be pending: the caller waits until `written_offset` equals `end_offset`.
         """
         if self.in_flight is not None or self._gather:
-            raise InvariantBroken(f"{self.directory} is cut while it is written to")
+            raise InvariantBroken(f"{self.directory} is truncated while a write is pending")
         if offset < self.end_offset:  # so something is written, and the directory exists
             self.keeper.truncate(self, max(offset, self.start_offset))
 
     def advance_start_offset(self, offset: int) -> None:
-        """Nobody reads below `offset` any more; segments that lie wholly below it are removed on a worker."""
+        """Advance the log start offset. Segments entirely below it are deleted in the background."""
         if offset <= self.start_offset:
             return
         if offset > self.end_offset:
@@ -433,7 +429,7 @@ class PartitionLog(StoredLog):
         self._drop(self._begin_at(offset))
 
     def drop_segments(self, count: int) -> None:
-        """The `count` oldest segments go; when that is all, an empty one follows. All they hold is written."""
+        """Delete the `count` oldest segments, which must be fully written. Rolls first if that is all of them."""
         if count == len(self.segments):
             self._roll(self.end_offset)
         self._drop(self._begin_at(self.segments[count].base_offset))
@@ -446,18 +442,18 @@ class PartitionLog(StoredLog):
 
     @property
     def committed_offset(self) -> int:
-        """Nobody takes back what is below: neither a power loss nor another leader."""
+        """The offset below which records survive a power loss and a leader change."""
         return min(self.synced_offset if self.durable else self.written_offset, self.replicated_offset)
 
     @property
     def untouched(self) -> bool:
-        """Whether its files are still as an orderly end left them: then the next one has nothing to write."""
+        """Whether its files are unchanged since a clean shutdown, so that the next one need not write them."""
         changed = self.appended_batches or self.generation or self.unindexed or self.unsynced or self.snapshots
         return self.closed_in_order and not changed
 
     @property
     def gathered(self) -> int:
-        """Bytes that wait to be handed to the writer."""
+        """The buffered bytes that the writer has not taken yet."""
         if not self._gather:
             return 0
         size = self._position - self._gather_start
@@ -465,7 +461,7 @@ class PartitionLog(StoredLog):
 
     @property
     def makes_file(self) -> bool:
-        """Whether writing the gather makes a file."""
+        """Whether writing the buffer creates a file."""
         segment = self._active
         return segment.file is None and segment.size == 0
 
@@ -474,13 +470,13 @@ class PartitionLog(StoredLog):
         return found if isinstance(found, Refusal) else Refusal(ErrorCode.INVALID_RECORD)
 
     def segment_for(self, size: int) -> Segment:
-        """The segment that a batch of one record, of `size` bytes, will lie in; begun if it has to be."""
+        """The segment for a one-record batch of `size` bytes, rolling if necessary."""
         if self._position + size > self._roll_at or self.end_offset > self._last_allowed:
             self._roll(self.end_offset)
         return self._active
 
     def _unusual(self, batch: Buffer, *, internal: bool, transactional: bool) -> Refusal | tuple[int, int, int, Buffer]:
-        """What the fast checks stopped: a refusal, or (length, CRC, max timestamp, tail) to go on with."""
+        """The slow path of `append`: returns a rejection, or the (length, CRC, max timestamp, tail) to append."""
         if self._refusal is not None:
             return self._refusal
         config = self.config
@@ -505,7 +501,7 @@ class PartitionLog(StoredLog):
         return size - LENGTH_FROM, crc, max_timestamp, tail
 
     def _renew_time_limit(self, max_timestamp: int) -> None:
-        """Set the largest timestamp that passes without a look at the clock or the segment's age."""
+        """Set the largest timestamp that needs no check against the clock or the segment's age."""
         config = self.config
         first = self._active.first_timestamp
         segment_ms = self._active.roll_ms(config)
@@ -513,20 +509,20 @@ class PartitionLog(StoredLog):
             self._roll_at = 0
             first = max_timestamp
         if self._append_time or config.message_timestamp_before_max_ms != LONG_MAX:
-            self._time_limit = timestamps.BELOW_ALL  # every batch is looked at
+            self._time_limit = timestamps.BELOW_ALL  # check every batch
             return
         limit = self._clock.wall_ms() + config.message_timestamp_after_max_ms
         self._time_limit = limit if first == NO_TIMESTAMP else min(limit, first + segment_ms)
 
     def _begin(self, position: int) -> None:
-        """The first batch since the last write, or since a roll."""
+        """Start buffering: this is the first batch since the last write or roll."""
         self._gather_start = position
         if not self._parts:
             self._mark = (self._active.max_timestamp, self._active.max_timestamp_offset)
             self.keeper.touched(self)
 
     def _index(self, position: int, last_offset: int, max_timestamp: int) -> None:
-        """Called now and then as the segment grows: index entries, and what else need not be looked at every time."""
+        """Add index entries, and run the checks that need not run for every batch."""
         segment, config = self._active, self.config
         if position == 0:
             segment.first_timestamp = max_timestamp
@@ -543,12 +539,12 @@ class PartitionLog(StoredLog):
                     self._roll_at = 0
         self._index_at = position + min(config.index_interval_bytes, LOOK_BYTES) + 1
         if self.held or self.in_flight is not None:
-            self.keeper.touched(self)  # the writer bounds what waits
+            self.keeper.touched(self)  # lets the writer enforce its buffer limit
 
-    # Segments begin and end.
+    # Rolling.
 
     def _roll(self, offset: int) -> int:
-        """Begin a new segment at `offset`, unless the active one is empty; the position to append at."""
+        """Roll a new segment at `offset`, unless the active one is empty. Returns the position to append at."""
         if self._position == 0:
             self._roll_at = self.config.segment_size
             return 0
@@ -559,7 +555,7 @@ class PartitionLog(StoredLog):
             self._gather = []
         elif self.in_flight is None:
             self.give_up_room(self._active)
-        # The batch that comes next was admitted already: its place in the snapshot is behind it.
+        # The next batch has already updated the producer state, but does not belong in this snapshot.
         self.snapshots.append((offset, self.producers.encode_snapshot(self.producers.before(offset))))
         if self._active.file is not None and self._active not in self._opened:
             self._keep_open(self._active)
@@ -569,15 +565,15 @@ class PartitionLog(StoredLog):
         return 0
 
     def seal(self) -> None:
-        """The active segment gets its last time index entry: its largest timestamp is known from that."""
+        """Add the active segment's final time index entry, which records its largest timestamp."""
         active = self._active
         if active.max_timestamp != NO_TIMESTAMP:
             active.times.append(active.max_timestamp, active.max_timestamp_offset)
             if active.times.flushed < len(active.times):
-                self.unindexed[active] = None  # a checkpoint may have had it since its last batch
+                self.unindexed[active] = None  # a checkpoint may have run since its last batch
 
     def _activate(self) -> None:
-        """Append to the last segment, behind what is written of it."""
+        """Make the last segment active, appending after its written bytes."""
         active = self._active = self.segments[-1]
         self._position = active.size
         self._epoch = self.leader_epochs.latest
@@ -592,7 +588,7 @@ class PartitionLog(StoredLog):
             self._index_at = indexed + min(self.config.index_interval_bytes, LOOK_BYTES) + 1
 
     def newest_from(self, offset: int) -> list[Buffer] | None:
-        """What was written last, if that is all from `offset` on."""
+        """The buffers of the last write, if it covers exactly the records from `offset` on."""
         newest = self.keeper.newest
         if (
             newest is None
@@ -604,13 +600,13 @@ class PartitionLog(StoredLog):
             return None
         return newest.pieces
 
-    # What the writer does with the gather; see `writer.py`.
+    # Called by the writer.
 
     def write_gather(self) -> int:
-        """Write the gather by one call, if it is that simple: an open file, no roll, nothing left over.
+        """Fast path: write the buffer with one call if the file is open and there was no roll.
 
-        Returns how many batches it was. 0 leaves everything as it was. Raises OSError; the gather is still there then,
-        and is to be taken back.
+        Returns the number of batches, or 0 if nothing changed. Raises OSError; the caller must then roll back the
+        buffer.
         """
         segment, gather = self._active, self._gather
         file, pieces = segment.file, len(gather)
@@ -634,11 +630,10 @@ class PartitionLog(StoredLog):
         return pieces // _ONE_BATCH
 
     def source(self) -> Source:
-        """What its files have to know of it."""
         return Source(self.worker_files, self.topic_id, empty=not self.segments[0].size)
 
     def take_run(self) -> Run:
-        """Everything that is gathered (there is something, or the file is `unmade`), as one run."""
+        """Take the buffer as one write. It may be empty only if `file_pending` is set."""
         size = self._position - self._gather_start
         self._parts.append(Part(self._active, self._gather_start, self._gather, size))
         run = Run(self.source(), self._parts, self.end_offset, self._mark, self.producers.undo)
@@ -647,7 +642,7 @@ class PartitionLog(StoredLog):
         return run
 
     def run_written(self, run: Run) -> None:
-        """The files have `run`."""
+        """Update the log after `run` was written."""
         self.identified, self.unmade = True, False
         self.keeper.newest = None
         for part in run.parts:
@@ -662,7 +657,7 @@ class PartitionLog(StoredLog):
         self.written_at = (segment, segment.size)
 
     def run_failed(self, run: Run) -> None:
-        """The files are as before `run`: so is the log, and what was gathered behind it is gone too."""
+        """Roll the log back to before `run`, dropping later buffered appends too. The files are already rolled back."""
         self.unmade = False
         self.producers.take_back(run.undo + self.producers.undo)
         self.producers.undo = []
@@ -681,23 +676,23 @@ class PartitionLog(StoredLog):
         self._activate()
 
     def make_room(self) -> None:
-        """Let small appends find their file long enough: see `room.py`. Nothing is on its way to the disk."""
+        """Preallocate space in the active segment. No write may be in flight."""
         segment = self._active
         if segment.room is None and segment.size:
             segment.room = Room(self.files, segment.path(), segment.size)
 
     def give_up_room(self, segment: Segment | None = None) -> None:
-        """Let the file of `segment` (the newest one) end where its batches end. All that it is to hold is written."""
+        """Trim the preallocated space of `segment` (default: the active one). No write to it may be pending."""
         segment = segment or self._active
         if segment.room is None:
             return
         try:
             segment.room.give_up(segment.size)
         except OSError as error:
-            self.keeper.lose(f"{segment.path()} cannot be cut to what it holds: {error}")
+            self.keeper.lose(f"{segment.path()} cannot be trimmed to its content: {error}")
             return
         segment.room = None
-        self.unsynced[segment] = None  # else a power loss may bring the zeros back, and other segments follow them
+        self.unsynced[segment] = None  # or a power loss could restore zeros in the middle of the log
 
     def flush_ms_due(self, now_ms: int) -> bool:
         """Whether flush.ms asks for a sync: something was unsynced that long, as seen from call to call."""
@@ -709,12 +704,12 @@ class PartitionLog(StoredLog):
         return now_ms - self._unsynced_since_ms >= self.config.flush_ms
 
     def refuse_appends(self, refusal: Refusal | None) -> None:
-        """Answer every append by `refusal` until told otherwise (None). An offline log stays so."""
+        """Reject all appends with `refusal`, or accept them again for None. An offline log is unaffected."""
         if not self.offline:
             self._refusal = refusal
 
     def go_offline(self) -> None:
-        """The disk failed: appends are refused for good, and what is gathered is dropped."""
+        """After a disk failure: reject all appends permanently and drop the buffer."""
         self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         self.offline = True
         self._gather, self._parts = [], []
@@ -722,17 +717,17 @@ class PartitionLog(StoredLog):
         self.held = False
 
     def delete(self) -> None:
-        """The partition is gone: appends are refused, readers keep the slices they hold."""
+        """Mark the log as deleted: appends are rejected, but readers keep their slices."""
         self._refusal = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.deleted = self.offline = True
         self._fence_all()
         self._gather, self._parts = [], []
         self.unsynced.clear()
         if self.in_flight is None:
-            self.close()  # else once the worker no longer writes to its files
+            self.close()  # otherwise when the write thread is done
 
     def close(self) -> None:
-        """Give all handles back."""
+        """Close all handles."""
         for segment in self.segments:
             segment.close()
             if segment.room is not None:

@@ -1,17 +1,14 @@
-"""Checkpoints of one log directory: how far a start after a crash may trust its logs without scanning them.
+"""The checkpoints of one log directory, which limit how much a start after a crash must scan.
 
-Lives here: when a checkpoint is taken, what it holds, and in which order its files are written. Two kinds of points:
+There are two kinds of points. The recovery point (Kafka's file) covers only synced offsets and survives a power loss.
+The written point is not synced and is trusted only within the same boot; it limits the scan after `kill -9`.
 
-* the written point survives the end of the process, not of the machine: it is only believed in the same run of
-  the operating system (boot id), so it costs no sync. It bounds what a start after `kill -9` scans.
-* the recovery point (Kafka's file) survives a power loss: only synced offsets, and written with a sync.
+A checkpoint runs these steps strictly in order: write index entries and producer snapshots; wait for the sync of
+durable logs; periodically write the recovery points; write the written points. A crash between two steps leaves the
+older points and every file that they refer to.
 
-Order, each step after the one before it is done: index entries and producer snapshots; then, of logs whose
-appends wait for the disk, their own sync; then the recovery points (now and then); then the written points.
-A crash between two steps leaves the older points, and every file they refer to.
-
-A page-cache log keeps the files of its last checkpoint while it has few batches more: a start hops over those by
-their headers. With a thousand logs, writing the files each time cost more than writing the records.
+For a page-cache log with only a few new batches, the index and snapshot files are not rewritten, and a start scans
+those batches' headers instead. With a thousand logs, the files cost more than the records. The written points:
 
     0                                   version, as in Kafka's checkpoints
     3                                   number of lines
@@ -57,14 +54,13 @@ from moldau.core.log.segment import Segment
 
 logger = logging.getLogger(__name__)
 
-# Logs looked at in one loop turn.
+# Logs checkpointed per loop turn.
 _SLICE = 64
 
-# A log of a checkpoint costs the files of its indexes and producers: as much as scanning so many bytes. Where it has
-# more than a few, the next one waits for as much longer.
+# Checkpointing a log costs as much as scanning this many bytes. With many logs, the interval grows accordingly.
 _LOG_BYTES = 128 * KIB
 
-# By how many batches the files of a log may be older than its written point.
+# How many batches a log's index and snapshot files may lag its written point.
 _LAG_BATCHES = 16
 
 NEVER = 1 << 62
@@ -73,7 +69,7 @@ Key = tuple[str, int]
 
 
 class Capture(NamedTuple):
-    """What one log has for a checkpoint: bytes for its files, all of them about what lies below `offset`."""
+    """The index entries and producer snapshots that a checkpoint at `offset` writes for one log."""
 
     log: PartitionLog
     files: FencedFiles
@@ -84,7 +80,7 @@ class Capture(NamedTuple):
 
     @property
     def paths(self) -> list[str]:
-        """The files that get something."""
+        """The files that are written."""
         paths = [index.path for index, _, _ in self.indexes]
         return [*paths, *(snapshot_path(self.log.directory, offset) for offset, _ in self.snapshots[-1:])]
 
@@ -97,7 +93,7 @@ class PartitionPaths(NamedTuple):
 
 
 def capture(log: PartitionLog) -> Capture:
-    """Take what a checkpoint at `written_offset` needs; no batch beyond it has left a trace in that."""
+    """Capture the state of `log` as of `written_offset`, excluding all later batches."""
     offset = log.written_offset
     segments = [segment for segment in log.unindexed if segment.base_offset < offset]
     indexes: list[tuple[SparseIndex | AbortedIndex, int, bytes]] = [
@@ -107,7 +103,7 @@ def capture(log: PartitionLog) -> Capture:
     ]
     for segment in segments:
         aborted = segment.aborted
-        if aborted.entries:  # also without a new one: a process that was killed may have written them and not synced
+        if aborted.entries:  # even without new ones: a killed process may not have synced them
             indexes.append((aborted, aborted.flushed * aborted.layout.size, aborted.unflushed(offset)))
     log.unindexed.clear()
     log.captured = segments
@@ -119,7 +115,7 @@ def capture(log: PartitionLog) -> Capture:
 
 
 def write_captures(captures: list[Capture]) -> list[OSError | None]:
-    """On the worker: index entries and snapshots of each log; a log whose files fail keeps its older point."""
+    """Write each log's index entries and snapshots, on a thread. A log that fails keeps its older point."""
     errors: list[OSError | None] = []
     for taken in captures:
         try:
@@ -135,10 +131,10 @@ def write_captures(captures: list[Capture]) -> list[OSError | None]:
 
 
 def settle(taken: Capture) -> None:
-    """On the loop: the files have `taken`."""
+    """Record in the log that `taken` was written. Runs on the loop."""
     log = taken.log
     if taken.files.gone:
-        return  # the log was cut since, and took from its files what counts
+        return  # the log was truncated and reloaded since
     log.captured = []
     for index, _, content in taken.indexes:
         index.mark_flushed(len(content))
@@ -149,7 +145,7 @@ def settle(taken: Capture) -> None:
 
 
 def forget_replaced_snapshots(log: PartitionLog) -> PartitionPaths:
-    """Snapshots that nothing needs after an orderly end: all but the newest, and those where a segment begins."""
+    """Drop the snapshots that are obsolete after a clean shutdown: all but the latest and those at base offsets."""
     needed = {segment.base_offset for segment in log.segments}
     needed.add(max(log.snapshot_offsets, default=0))
     stale = [offset for offset in log.snapshot_offsets if offset not in needed]
@@ -159,14 +155,14 @@ def forget_replaced_snapshots(log: PartitionLog) -> PartitionPaths:
 
 
 def remove_all(parts: Sequence[PartitionPaths]) -> None:
-    """Remove files of several partitions, as far as they are there. Raises OSError."""
+    """Delete files of several partitions, skipping missing and fenced ones. Raises OSError."""
     for part in parts:
         with unless_gone:
             unlink_all(*part)
 
 
 def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None) -> None:
-    """Bring files to the disk, each by itself, or all by `filesystem`, a handle on theirs. Raises OSError."""
+    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given. Raises OSError."""
     if filesystem is not None:
         files.sync_filesystem(filesystem)
         return
@@ -179,7 +175,7 @@ def _sync_each(files: Files, paths: list[str]) -> None:
     directories: dict[str, None] = {}
     for path in paths:
         if not files.exists(path):
-            continue  # a snapshot that a newer one replaced, or a segment that went
+            continue  # a replaced snapshot or a deleted segment
         handle = files.open_write(path)
         try:
             files.sync_data(handle)
@@ -197,7 +193,7 @@ def encode_written_points(boot_id: str, recovery_points: bytes, points: Offsets)
 
 
 def read_written_points(files: Files, root: str) -> dict[Key, int]:
-    """The written points, or nothing when they cannot be believed."""
+    """The written points; empty if they cannot be trusted."""
     path = f"{root}/{WRITTEN_POINTS_FILE}"
     boot_id = files.boot_id()
     if not boot_id or not files.exists(path):
@@ -210,24 +206,24 @@ def read_written_points(files: Files, root: str) -> dict[Key, int]:
             return {}
         return {(topic, int(partition)): int(offset) for topic, partition, offset in lines}
     except (CorruptData, ValueError) as error:
-        logger.warning("%s is not used: %s", path, error)
+        logger.warning("ignoring %s: %s", path, error)
         return {}
 
 
 class Exposure:
-    """What a crash would leave to scan, as plain counters that the writer raises and checkpoints answer."""
+    """Counts what a start after a crash would have to scan. The writer adds to it and checkpoints catch up."""
 
     __slots__ = ("cost", "due", "vouched", "written")
 
     def __init__(self) -> None:
         self.written = 0  # bytes, since the directory was opened
-        self.cost = 0  # bytes that were written or had to be scanned, and what the batches count beyond them
+        self.cost = 0  # bytes written or scanned at startup, plus an overhead per batch
         self.vouched = 0  # the cost as of the last checkpoint that is done
         self.due = NEVER  # the cost at which the next checkpoint is taken
 
 
 class Checkpoints:
-    """Takes them, one after the other. All methods run on the loop."""
+    """Takes checkpoints, one at a time. All methods run on the loop."""
 
     def __init__(
         self,
@@ -248,17 +244,17 @@ class Checkpoints:
         self._exposure = exposure
         self._recovery_due = config.recovery_checkpoint_bytes
         self._captured_cost = 0
-        self._apart_bytes = config.checkpoint_bytes  # from one to the next
+        self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
         self._todo: list[PartitionLog] = []
         self._written: list[Capture] = []
-        self._filed: dict[PartitionLog, tuple[int, int]] = {}  # generation and batches its files are of
-        self._pointed: dict[PartitionLog, int] = {}  # batches as of a checkpoint that left its files alone
-        self._unpromoted: dict[PartitionLog, dict[str, None]] = {}  # files that no recovery point vouches for yet
+        self._filed: dict[PartitionLog, tuple[int, int]] = {}  # generation and batch count of its files
+        self._pointed: dict[PartitionLog, int] = {}  # batch count at a checkpoint that skipped its files
+        self._unpromoted: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
         self._stage = "idle"
         self._force_recovery = False
         self._waits: list[Callable[[bool], None]] = []
         self._recovery_content = b""
-        self._recovery_saved = True  # whether the disk has that
+        self._recovery_saved = True  # whether that content is on the disk
         self.recovery_points: dict[Key, int] = {}
         self.written_points: dict[Key, int] = {}
         self.filesystem_handle: int | None = None
@@ -271,7 +267,7 @@ class Checkpoints:
 
     @property
     def files(self) -> FencedFiles:
-        """For workers that write offsets of several logs: `lower` makes these older than what it writes."""
+        """For background writes of offset checkpoints. `lower` fences it, so that they cannot overwrite its result."""
         return self._worker_files
 
     @property
@@ -279,7 +275,7 @@ class Checkpoints:
         return self._stage == "idle"
 
     def start(self, scanned: int, recovery: Offsets, written: Offsets) -> None:
-        """Go on from what the directory held when it was opened, where `scanned` bytes had to be scanned."""
+        """Initialize from the points found at startup, where `scanned` bytes were scanned."""
         exposure = self._exposure
         exposure.cost = scanned
         exposure.due = self._next_due()
@@ -289,7 +285,7 @@ class Checkpoints:
         self._recovery_content = self._files.read_file(path) if self._files.exists(path) else b""
 
     def take(self, *, recovery: bool = False) -> None:
-        """Take one now; `recovery`: with recovery points, however little was written."""
+        """Start a checkpoint. `recovery` forces writing the recovery points."""
         self._force_recovery = self._force_recovery or recovery
         if self._stage != "idle" or self.stopped:
             return
@@ -306,48 +302,48 @@ class Checkpoints:
         self._call_soon(self._capture_some)
 
     def vouch(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
-        """A log that is about to live here is whole below `offset`: `then` hears whether the disk knows that.
+        """Persist the recovery point of a log that is moving here, then call `then` with whether that succeeded.
 
-        It has to know before the log is here: a start takes a gap between two segments for a loss, unless it lies below
-        the recovery point, where compaction leaves such gaps.
+        It must be durable before the log arrives: recovery treats a gap between segments as a loss, unless it is below
+        the recovery point, where compaction leaves gaps.
         """
         self.recovery_points[key] = offset
         self.when_saved(then)
 
     def when_saved(self, then: Callable[[bool], None]) -> None:
-        """Call `then` when the disk knows the recovery points as they are now, with whether it does."""
+        """Persist the current recovery points, then call `then` with whether that succeeded."""
         self._waits.append(then)
         self.take(recovery=True)
         if self.stopped:
             self.give_up_waits()
 
     def unsynced_files(self) -> list[PartitionPaths]:
-        """What checkpoints wrote since the recovery points were raised: it may be in the cache only."""
+        """The files that checkpoints wrote since the recovery points last advanced; they may not be synced."""
         return [PartitionPaths(log.worker_files, list(paths)) for log, paths in self._unpromoted.items()]
 
     def give_up_waits(self) -> None:
-        """The disk will know nothing more: tell those who wait for that."""
+        """Fail the callbacks of `when_saved`."""
         waits, self._waits = self._waits, []
         for then in waits:
             then(False)
 
     def forget(self, log: PartitionLog) -> None:
-        """`log` was deleted, or lives elsewhere now."""
+        """Drop the points of a log that was deleted or moved away."""
         key = (log.topic, log.partition)
         for known in (self._unpromoted, self._filed, self._pointed):
             known.pop(log, None)
         self.written_points.pop(key, None)
         self._call_soon(self.round_done)  # a checkpoint may wait for a sync of it that will not come
         if self.recovery_points.pop(key, 0):
-            self.take(recovery=True)  # it must not vouch for the next log of that name
+            self.take(recovery=True)  # a new log of that name must not inherit it
 
     def lower(self, log: PartitionLog, offset: int) -> None:
-        """`log` is about to be cut at `offset`: no point may vouch for what comes behind it. Raises OSError."""
+        """Lower the points of `log` to `offset` before it is truncated there. Raises OSError."""
         key = (log.topic, log.partition)
         self.written_points.pop(key, None)
         self._pointed.pop(log, None)  # the next checkpoint gives it a point again
         self._call_soon(self.round_done)
-        # What the worker still has to write of the points is older than this.
+        # Queued writes of the points are now stale.
         self._worker_files.fence()
         self._worker_files = FencedFiles(self._files)
         vouched = self.recovery_points.get(key, 0) > offset
@@ -360,14 +356,14 @@ class Checkpoints:
         self._lower_cleaned(key, offset)
 
     def _lower_cleaned(self, key: Key, offset: int) -> None:
-        """A start takes gaps below the cleaner's offset for its work. What comes next was not compacted."""
+        """Lower the cleaner offset: recovery attributes gaps below it to compaction, even in new appends."""
         cleaned = read_offsets(self._files, self._root, CLEANER_OFFSETS_FILE)
         if cleaned.get(key, 0) > offset:
             content = encode_offsets({**cleaned, key: offset})
             self._files.write_file(f"{self._root}/{CLEANER_OFFSETS_FILE}", content)
 
     def round_done(self) -> None:
-        """A sync round ended, or will not come: a checkpoint may have waited for it."""
+        """Continue a checkpoint that waits for a sync round, which has ended or will not happen."""
         if self._stage == "sync":
             self._write_points_when_synced()
 
@@ -376,9 +372,9 @@ class Checkpoints:
         captures: list[Capture] = []
         for log in part:
             if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
-                continue  # it went, or moved to another log directory
+                continue  # deleted, offline or moved to another log directory
             if log.epochs_under_way or not log.leader_epochs.saved:
-                continue  # its epochs are on their way: the next checkpoint takes it
+                continue  # its leader epochs are being saved; the next checkpoint takes it
             captures.append(self._capture(log))
         self._worker.submit(partial(write_captures, captures), partial(self._captured, captures))
 
@@ -402,7 +398,7 @@ class Checkpoints:
                 settle(taken)
                 self._written.append(taken)
             elif not isinstance(error, FilesGone):
-                logger.warning("%s: its checkpoint has to wait: %s", taken.log.directory, error)
+                logger.warning("%s: its checkpoint is postponed: %s", taken.log.directory, error)
                 taken.log.unindexed.update(dict.fromkeys(taken.segments))
                 taken.log.captured = []
                 self._filed.pop(taken.log, None)
@@ -445,7 +441,7 @@ class Checkpoints:
         self._worker.submit(work, partial(self._points_written, waits))
 
     def _promote(self) -> list[PartitionPaths]:
-        """Raise the recovery points to what is synced and checkpointed; the files that have to be synced for that."""
+        """Advance the recovery points to what is synced and checkpointed. Returns the files to sync first."""
         self._force_recovery = False
         self._recovery_due = self._exposure.cost + self._config.recovery_checkpoint_bytes
         parts: list[PartitionPaths] = []
@@ -466,7 +462,7 @@ class Checkpoints:
         return encode_written_points(self._boot_id, self._recovery_content, self.written_points)
 
     def _stale_snapshots(self, log: PartitionLog) -> list[str]:
-        """Snapshots that no point and no segment needs: below what the points need, not at a segment's beginning."""
+        """Drop the old snapshots that no point needs and that are not at a segment's base offset."""
         key = (log.topic, log.partition)
         bases = {segment.base_offset for segment in log.segments}
         known = sorted(log.snapshot_offsets)
@@ -505,7 +501,7 @@ class Checkpoints:
             self.take()
 
     def _next_due(self) -> int:
-        """Early enough to be done before writes would have to wait for it."""
+        """When the next checkpoint is due: early enough to finish before writes would have to wait."""
         return self._captured_cost + min(self._apart_bytes, self._config.scan_bytes_max // 2)
 
 
@@ -521,7 +517,7 @@ def _write_points(
     points: bytes,
     stale: list[PartitionPaths],
 ) -> None:
-    """On the worker; see the module for the order."""
+    """Sync, write the recovery points and then the written points, and delete stale snapshots. Runs on a thread."""
     if recovery is not None:
         try:
             sync()
@@ -537,4 +533,4 @@ def _complain(problem: str) -> None:
 
 
 def _nothing() -> None:
-    """Nobody waits."""
+    """The default callback."""

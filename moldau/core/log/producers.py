@@ -1,18 +1,14 @@
-"""Idempotence: what each producer last wrote to one partition, and the snapshot file that keeps it.
+"""The producer state of one partition, for idempotence and transactions, and Kafka's snapshot format. No I/O.
 
-Lives here: the sequence rules and Kafka's snapshot format. Pure: the caller reads and writes the files.
-Sequences run from 0 to 2^31-1 and begin again at 0. A batch is a duplicate when its first and last
-sequence are those of one of the producer's last five batches; otherwise it must follow the newest.
+Sequences run from 0 to 2^31-1 and wrap around. A batch is a duplicate if its first and last sequence match one of the
+producer's last five batches; otherwise it must follow the latest. A transaction is `unstable` while it is open or its
+marker is not committed, and read_committed consumers stop at the first such transaction.
 
     version 1 (int16) | crc32c of all that follows (uint32) | entries (int32 count, then each):
     producer id | epoch | last sequence | last offset | offset delta | timestamp | coordinator epoch | transaction start
 
-Of transactions it is known where the open one of a producer began, and of whom only the epoch is known. What is
-`unstable` are those that are open, or whose marker is not committed: read_committed readers stop at the first.
-
-Kafka writes one entry a producer, its newest batch. We write one for each batch that is kept, oldest
-first: Kafka's reader ends with the newest, ours has all five again, so a retry across a restart is
-still seen as the duplicate it is.
+Kafka writes one snapshot entry per producer, for its latest batch. Moldau writes one per retained batch, oldest first:
+Kafka's reader ends up with the latest, and Moldau's restores all five, so it detects retries across a restart.
 """
 
 from __future__ import annotations
@@ -38,7 +34,7 @@ _ENTRY = struct.Struct(">qhiqiqiq")
 Batch = tuple[int, int, int, int]
 # Epoch, then up to five batches, newest last. Tuples are replaced, never changed: keeping the old one is the undo.
 State = tuple[int, tuple[Batch, ...]]
-Undo = tuple[int, State | None, "Transaction | bool | None"]  # False: nothing of its transaction
+Undo = tuple[int, State | None, "Transaction | bool | None"]  # False: its transaction was not changed
 
 OPEN = -1
 
@@ -56,7 +52,7 @@ _OLD_COORDINATOR = Refusal(ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 
 
 class Transaction(NamedTuple):
-    """What is known of a transactional producer beside its batches. `first_offset`: of its open transaction, or -1."""
+    """The transactional state of a producer. `first_offset` is the start of its open transaction, or negative."""
 
     epoch: int
     coordinator_epoch: int
@@ -65,12 +61,12 @@ class Transaction(NamedTuple):
 
     @property
     def begins_anew(self) -> bool:
-        """Whether the producer's next sequence is 0, if the log has no other of it."""
+        """Whether the producer's next sequence must be 0 if the log has none of its batches."""
         return self.coordinator_epoch >= 0 and self.first_offset != ANY_SEQUENCE
 
 
 class Marker(NamedTuple):
-    """The end of a transaction, as far as it does not depend on its outcome."""
+    """A commit or abort marker, without its type."""
 
     offset: int
     timestamp: int
@@ -78,7 +74,7 @@ class Marker(NamedTuple):
 
 
 class Duplicate(NamedTuple):
-    """A batch that is in the log already. Whoever answers waits until the log is committed up to `end_offset`."""
+    """A batch that is already in the log. Its response waits until `end_offset` is committed."""
 
     base_offset: int
     timestamp: int
@@ -86,26 +82,26 @@ class Duplicate(NamedTuple):
 
 
 class ProducerStates:
-    """States by producer id. `undo` holds what each batch since the last `settled` replaced, oldest first.
+    """The state by producer id. `undo` holds what each unwritten batch replaced, oldest first.
 
-    `gaps`: sequences may be left out. Where each record names its version nothing is lost by that, and a producer
-    whose batch was refused can go on.
+    `gaps` allows skipped sequences. That is safe for conditional topics, where each record has a version, and lets a
+    producer continue after a rejected batch.
     """
 
     __slots__ = ("_looked_ms", "_newest", "_states", "gaps", "taken_back", "transactions", "undo", "unstable")
 
     def __init__(self) -> None:
         self._states: dict[int, State] = {}
-        # At the last look for silent ones: offset of each producer's newest batch. Below 0, for who has none: ~time of
-        # its marker.
+        # At the last expiration check: each producer's latest base offset, or ~timestamp of its marker if it has no
+        # batch.
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
         self.undo: list[Undo] = []
-        # By the last `take_back`, of each producer: epoch, first sequence, and the one behind the last.
+        # From the last rollback, by producer: epoch, first sequence, and the sequence after the last.
         self.taken_back: dict[int, tuple[int, int, int]] = {}
         self.transactions: dict[int, Transaction] = {}  # by producer id
-        # Where transactions began, oldest first, to the offset behind their marker, or OPEN.
+        # Maps first offsets, oldest first, to the offset after the marker, or OPEN.
         self.unstable: dict[int, int] = {}
 
     def __len__(self) -> int:
@@ -116,10 +112,10 @@ class ProducerStates:
         return self._states.get(producer_id)
 
     def newest(self, below: int = LONG_MAX) -> Iterator[tuple[int, int, int]]:
-        """Of each producer: its id, its epoch, and the last offset of its newest batch of records, or -1.
+        """(id, epoch, last offset of the latest data batch or -1) of each producer.
 
-        `below`: batches from that offset on do not count, nor producers that have no others.
-        Where the log came from a broker with transactions, a producer's newest batches may be markers.
+        Batches at or after `below` are ignored, as are producers that have only such batches. In a log from another
+        broker, a producer's latest batches may be markers.
         """
         for producer_id, (epoch, batches) in self._states.items():
             written = [each for each in batches if each[0] >= 0]
@@ -132,7 +128,7 @@ class ProducerStates:
     def admit(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
     ) -> Duplicate | Refusal | None:
-        """Decide on a client's batch and, unless refused or known, remember it at `base_offset`."""
+        """Validate a client's batch and, unless it is rejected or a duplicate, record it at `base_offset`."""
         last = (sequence + delta) & SEQUENCE_MASK
         old = self._states.get(producer_id)
         if old is None:
@@ -162,7 +158,7 @@ class ProducerStates:
         return None
 
     def replay(self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int) -> None:
-        """Remember a batch that is in the log: it was decided on when it was appended."""
+        """Record a batch that is already in the log, without validation."""
         batch = (sequence, (sequence + delta) & SEQUENCE_MASK, base_offset, timestamp)
         old = self._states.get(producer_id)
         if old is None or old[0] != epoch:
@@ -171,7 +167,7 @@ class ProducerStates:
             self._states[producer_id] = (epoch, (*old[1][1 - BATCHES_KEPT :], batch))
 
     def replay_begun(self, producer_id: int, epoch: int, base_offset: int, timestamp: int) -> None:
-        """A transactional batch is in the log: it began a transaction, unless one is open."""
+        """Replay a transactional batch: it begins a transaction unless one is open."""
         old = self.transactions.get(producer_id)
         if old is None or old.first_offset < 0:
             coordinator_epoch = -1 if old is None else old.coordinator_epoch
@@ -179,9 +175,9 @@ class ProducerStates:
             self.unstable[base_offset] = OPEN
 
     def replay_ended(self, producer_id: int, epoch: int, marker: Marker) -> int:
-        """A marker is in the log: the transaction is over, and in a newer epoch sequences begin again.
+        """Replay a marker: it ends the transaction, and a new epoch resets the sequence.
 
-        Returns where the transaction began, or -1 when none was open.
+        Returns the transaction's first offset, or a negative number if none was open.
         """
         old = self.transactions.get(producer_id)
         first_offset = OPEN if old is None else old.first_offset
@@ -224,13 +220,13 @@ class ProducerStates:
     def admit_plain(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
     ) -> Duplicate | Refusal | None:
-        """Like `admit`, where transactions are open: a batch outside of its producer's own is refused."""
+        """Like `admit`, while transactions are open: rejects a non-transactional batch from a producer that has one."""
         if self.in_transaction(producer_id):
             return _OLD_EPOCH if epoch < self.transactions[producer_id].epoch else _IN_TRANSACTION
         return self.admit(producer_id, epoch, sequence, delta, base_offset, timestamp)
 
     def admit_marker(self, producer_id: int, epoch: int, marker: Marker) -> Refusal | int:
-        """Decide on a marker; where its transaction began, or -1 for none."""
+        """Validate and record a marker. Returns its transaction's first offset, or a negative number for none."""
         known = self.transactions.get(producer_id)
         old = self._states.get(producer_id)
         if (known is not None and epoch < known.epoch) or (old is not None and epoch < old[0]):
@@ -241,7 +237,7 @@ class ProducerStates:
         return self.replay_ended(producer_id, epoch, marker)
 
     def stable(self, upto: int) -> int:
-        """The last stable offset, where everything below `upto` is committed."""
+        """The last stable offset, given the high watermark `upto`."""
         unstable = self.unstable
         while unstable:
             first = next(iter(unstable))
@@ -252,11 +248,11 @@ class ProducerStates:
         return upto
 
     def first_open(self) -> int | None:
-        """Where the oldest open transaction began."""
+        """The first offset of the oldest open transaction."""
         return next((first for first, end in self.unstable.items() if end == OPEN), None)
 
     def take_back(self, undo: list[Undo]) -> None:
-        """Bring back what the batches of `undo` replaced: their write failed."""
+        """Undo the batches of a failed write."""
         states = self._states
         taken_back = self.taken_back = {}
         for producer_id, old, transaction in reversed(undo):
@@ -282,16 +278,16 @@ class ProducerStates:
         self.unstable.pop(now.first_offset, None)
 
     def before(self, offset: int) -> list[Undo]:
-        """What to take back for the states ahead of the batch at `offset`, which may have been admitted already."""
+        """The undo entries that restore the state before the batch at `offset`, which may already be recorded."""
         newest = self.undo[-1:]
         state = self._states.get(newest[0][0]) if newest else None
         return newest if state is not None and state[1][-1][2] == offset else []
 
     def forget_silent(self, now_ms: int, after_ms: int) -> int:
-        """Forget producers that appended nothing for `after_ms`, or up to twice that; returns how many went.
+        """Expire producers that were idle for once to twice `after_ms`, and return their number.
 
-        Timestamps say nothing here: who writes old events would be forgotten, and its retries doubled. To be
-        called now and then; it looks once in `after_ms`.
+        Record timestamps are not used: a producer of old events would expire, and its retries would be duplicated. Call
+        it periodically; it checks once per `after_ms`.
         """
         if self._looked_ms is not None and now_ms - self._looked_ms < after_ms:
             return 0
@@ -313,19 +309,18 @@ class ProducerStates:
         return known is not None and known.first_offset >= 0
 
     def clear(self) -> None:
-        """Forget everything."""
         self._states.clear()
         self.undo.clear()
         self.transactions.clear()
         self.unstable.clear()
 
     def clear_silent(self) -> None:
-        """Forget everybody but those whose transaction is open."""
+        """Expire all producers without an open transaction."""
         self._states = {id: state for id, state in self._states.items() if self.in_transaction(id)}
         self.transactions = {id: known for id, known in self.transactions.items() if known.first_offset >= 0}
 
     def encode_snapshot(self, undo: list[Undo] | None = None) -> bytes:
-        """The snapshot file; with `undo`, as things were before the batches it holds."""
+        """Encode a snapshot; with `undo`, of the state before those batches."""
         states, transactions = self._states, self.transactions
         if undo:
             earlier = ProducerStates()
@@ -350,7 +345,7 @@ class ProducerStates:
         return _PRELUDE.pack(SNAPSHOT_VERSION, google_crc32c.value(body)) + body
 
     def load_snapshot(self, content: bytes) -> None:
-        """Replace everything by a snapshot file, ours or Kafka's. Raises CorruptData."""
+        """Replace the state with a snapshot written by Moldau or Kafka. Raises CorruptData."""
         try:
             version, crc = _PRELUDE.unpack_from(content)
             (count,) = _COUNT.unpack_from(content, _PRELUDE.size)

@@ -1,11 +1,10 @@
-"""Bytes that were on the disk before the process began, checked ahead of their first reader.
+"""Verifies segment bytes from an earlier run before they are first served.
 
-A batch's checksum does not cover its offset, and a disk may forget a bit of what it holds for years: so what a segment
-held when it was loaded is served only after its checksums and the order of its offsets were looked at once. What this
-process wrote itself is checked only for followers that catch up. A broken batch is never served, nor what follows it in
-its segment. The log is then marked as damaged: see `damage.py`.
+A batch's CRC does not cover its offset, and disks can flip bits. So the CRCs and the offset order of what a segment
+held at startup are verified once before it is served. What this process wrote is verified only for followers that catch
+up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged.
 
-Checks block and burn CPU: they run on the pool for cold reads, and let go of the GIL with each small piece they read.
+Verification blocks and uses CPU, so it runs on the cold-read pool and releases the GIL with each small read.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ RANGES_MAX = 64
 
 
 class Range(NamedTuple):
-    """Bytes [start, end) are proven, and the record behind them has `next_offset` at least."""
+    """The verified bytes [start, end). The next record's offset is at least `next_offset`."""
 
     start: int
     end: int
@@ -34,7 +33,7 @@ class Range(NamedTuple):
 
 
 class Proof:
-    """What is known of the first `below` bytes of one segment. Changed by replacing, so that any thread may look."""
+    """The verification state of a segment's first `below` bytes. Updates are atomic, so any thread may read it."""
 
     __slots__ = ("_ranges", "below", "broken_at", "on_broken")
 
@@ -46,16 +45,16 @@ class Proof:
         self._ranges: tuple[Range, ...] = ()
 
     def covers(self, start: int, end: int) -> bool:
-        """Whether [start, end) is proven, as far as it needs it."""
+        """Whether the part of [start, end) that needs verification is verified."""
         end = min(end, self.below)
         return any(each.start <= start and end <= each.end for each in self._ranges)
 
     def offset_at(self, position: int) -> int | None:
-        """The least offset that may stand at `position`, if a proven range ends there."""
+        """The minimum valid offset at `position`, if a verified range ends there."""
         return next((each.next_offset for each in self._ranges if each.end == position), None)
 
     def add(self, fresh: Range) -> None:
-        """Remember a range; neighbours become one."""
+        """Add a verified range, merging it with adjacent ones."""
         kept = []
         for each in self._ranges:
             if each.end < fresh.start or fresh.end < each.start:
@@ -67,7 +66,7 @@ class Proof:
 
 
 class Unproven(NamedTuple):
-    """A stretch to be checked before it is served. Offsets in it are in [next_offset, limit)."""
+    """A byte range to verify before it is served. Its offsets must be in [next_offset, limit)."""
 
     proof: Proof
     path: str
@@ -85,7 +84,7 @@ class Unproven(NamedTuple):
         good, next_offset = self.start, self.next_offset
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
-                problem = f"offset {header[BASE_OFFSET]} stands in a segment that ends below {self.limit}"
+                problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
                 break
             good, next_offset = position + size, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
             if good >= self.end:
@@ -98,13 +97,15 @@ class Unproven(NamedTuple):
         if problem is not None:
             proof.broken_at = good if proof.broken_at is None else min(good, proof.broken_at)
             text = f"{self.path}: at byte {good}: {problem}"
-            logger.error("%s: nothing from there on is served; see `moldau log verify` and `moldau log repair`", text)
+            logger.error(
+                "%s: the rest of the segment is not served; see `moldau log verify` and `moldau log repair`", text
+            )
             if proof.on_broken is not None:
                 proof.on_broken(text, self.limit)
             raise CorruptData(text)
 
     def _successor(self, files: Files, handle: int, position: int, next_offset: int) -> str | None:
-        """Whether the batch at `position` begins behind the one before: a wrong offset of that one shows here."""
+        """Check that the next batch starts after the previous one, whose offset may be corrupt."""
         if position + PREFIX.size > self.proof.below:
             return None
         base_offset, _ = PREFIX.unpack(files.pread(handle, PREFIX.size, position))

@@ -1,12 +1,9 @@
-"""Topics whose records are looked at one by one before they are stored, and what is then done to a batch.
+"""Record-level validation and recompression, for the topics that need it.
 
-A batch is stored as it came unless its topic has a rule that needs the records: a codec of its own
-(`compression.type`), keys (compacted topics), versions (`moldau.append.condition`), an oldest timestamp
-(`message.timestamp.before.max.ms`). Then every
-record is read: a broken one is refused, a wrong one is named in the refusal, a header that lies about the newest
-timestamp is put right, and the batch is packed by the topic's codec if it came by another.
-
-Lives here: the rules of a topic and their application to one batch. Pure, and slow: who calls it decides where.
+A batch is stored unchanged unless its topic has its own codec (`compression.type`), is compacted, has
+`moldau.append.condition`, or sets `message.timestamp.before.max.ms`. Then every record is read: malformed ones are
+rejected, invalid ones are listed in the error, a wrong max timestamp is corrected, and the batch is recompressed if its
+codec differs. This is slow, so the caller decides where it runs.
 """
 
 from __future__ import annotations
@@ -33,36 +30,36 @@ from moldau.core.protocol.batch import (
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, TooLarge, by_name, compress_at, decompress
 from moldau.core.protocol.primitives import read_zigzag, read_zigzag64, zigzag
 
-LZ4_USUAL = 9  # Kafka's default level, which is the fast form of lz4 and no level of the slow one
+LZ4_USUAL = 9  # Kafka's default, which selects fast lz4 rather than a high-compression level
 ZSTD_USUAL = 3
-SHOWN = 3  # wrong records that the text of a refusal repeats
-NAMED = 1000  # wrong records that a refusal names
+SHOWN = 3  # record errors quoted in the error message
+NAMED = 1000  # record errors listed in the response
 VARLONG_BYTES = 10
 _LEAST_RECORD = 7
 
 
 class Rules(NamedTuple):
-    """What a topic asks of each record.
+    """What a topic requires of each record.
 
-    Timestamps are allowed from `before_ms` ago to `after_ms` ahead; with `append_time` they are the broker's, and the
-    producer does not say that they were.
+    Timestamps may range from `before_ms` ago to `after_ms` ahead. With `append_time` the broker sets them, and the
+    producer must not set that timestamp type.
     """
 
-    codec: str | None = None  # None: as it came
+    codec: str | None = None  # None: keep the producer's
     level: int | None = None
     keyed: bool = False
     before_ms: int = LONG_MAX
     after_ms: int = LONG_MAX
     append_time: bool = False
-    versioned: bool = False  # what comes out is `Claimed`
+    versioned: bool = False  # the result is a `BatchWithClaims`
 
 
-# The most common rules with versions. Else such a topic takes batches as others without rules do.
+# The usual rules of a conditional topic: only the versions are checked.
 VERSIONS = Rules(versioned=True)
 
 
 def rules_of(config: LogConfig) -> Rules | None:
-    """The topic's rules, or None where batches are stored as they come."""
+    """The topic's rules, or None if its batches are stored unchanged."""
     codec, level = _codec_of(config)
     keyed = config.compacted
     versioned = config.conditional
@@ -90,9 +87,9 @@ def _codec_of(config: LogConfig) -> tuple[str | None, int | None]:
 
 
 def apply(rules: Rules, batch: Buffer, now_ms: int, place: str, max_bytes: int = MAX_DECOMPRESSED) -> bytes | Refusal:
-    """The batch to store in the place of `batch`, which is one whole batch with a true header and checksum.
+    """Validate a single batch with a verified header and checksum, and return the batch to store.
 
-    `place` names the partition in refusals. Raises TooLarge when it unpacks to more than `max_bytes`.
+    `place` names the partition in errors. Raises DecompressedSizeExceeded above `max_bytes`.
     """
     whole = bytes(batch)
     header = HEADER.unpack_from(whole)
@@ -117,7 +114,7 @@ def apply(rules: Rules, batch: Buffer, now_ms: int, place: str, max_bytes: int =
 
 
 def glance(batch: bytes, count_max: int) -> Claimed | None:
-    """What `apply` gives by the rules `VERSIONS`, for a plain batch of a few records in order; None for any other."""
+    """Fast path of `validate_records` with VERSIONS_ONLY for a small uncompressed batch; None for any other."""
     if len(batch) < HEADER_SIZE:
         return None
     base, length, _, magic, crc, attributes, _, _, _, _, _, _, count = HEADER.unpack_from(batch)
@@ -130,7 +127,7 @@ def glance(batch: bytes, count_max: int) -> Claimed | None:
 
 
 def _claimed(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
-    """The batch with what its records claim; `data` are these, unpacked."""
+    """The batch with the version claims of its decompressed records, `data`."""
     try:
         claims = read_claims(data, count)
     except (CorruptData, IndexError):
@@ -139,12 +136,12 @@ def _claimed(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
 
 
 def _stored(rules: Rules, header: tuple[int, ...], whole: bytes, data: bytes, newest: int, *, in_order: bool) -> bytes:
-    """What is stored for a batch that keeps the rules; `data` are its records, unpacked."""
+    """The batch to store for a valid one. `data` is its decompressed records."""
     attributes, max_timestamp = header[ATTRIBUTES], header[MAX_TIMESTAMP]
     codec = None if rules.codec is None else by_name(rules.codec)
     if codec is None or codec.number == attributes & CODEC_MASK:
         return whole if newest == max_timestamp else _with(header, attributes, newest, whole[HEADER_SIZE:])
-    if not in_order:  # packing anew numbers them anew, as Kafka does
+    if not in_order:  # recompression renumbers them, as in Kafka
         data = _renumbered(data, header[RECORD_COUNT])
     packed = compress_at(codec.name, rules.level, data)
     return _with(header, attributes & ~CODEC_MASK | codec.number, newest, packed)
@@ -162,7 +159,7 @@ def _unpacked(codec: int, packed: bytes, max_bytes: int) -> bytes | Refusal:
 
 
 class _Reader:
-    """Goes through the records of one batch; `wrong` are those that break a rule."""
+    """Checks the records of one batch and collects the invalid ones in `wrong`."""
 
     __slots__ = ("_base", "_latest", "_oldest", "_place", "_rules", "_stamped", "late", "newest", "packed", "wrong")
 
@@ -170,16 +167,16 @@ class _Reader:
         self._rules = rules
         self._place = place
         self._base = base_timestamp
-        self._stamped = stamped  # the timestamp of all of them, where the batch has one
+        self._stamped = stamped  # the batch's LogAppendTime, if it has one
         self._oldest = now_ms - rules.before_ms
         self._latest = now_ms + rules.after_ms
         self.wrong: list[tuple[int, str]] = []
-        self.late = False  # one of them for its timestamp
+        self.late = False  # some record has an invalid timestamp
         self.newest = NO_TIMESTAMP
-        self.packed = False  # Kafka has other words for records of such batches
+        self.packed = False  # Kafka's message differs for compressed batches
 
     def read(self, data: bytes, count: int) -> bool:
-        """Whether they are numbered one by one. Raises CorruptData, IndexError for what is no record."""
+        """Check the records and return whether their offsets are consecutive."""
         if count * _LEAST_RECORD > len(data):
             raise CorruptData("a batch cannot hold so many records")
         position, in_order = 0, True
@@ -210,7 +207,7 @@ class _Reader:
                 self._blame_time(number, offset, timestamp)
             position = stop
         if position != len(data):
-            raise CorruptData("a batch holds more than its records")
+            raise CorruptData("a batch has bytes after its last record")
         return in_order
 
     def _blame_stamp(self, number: int, what: str, key_size: int, value_size: int) -> None:
@@ -248,7 +245,7 @@ def _check_headers(data: bytes, position: int, stop: int) -> None:
         size, position = read_zigzag(data, position + size)
         position += max(size, 0)
     if position != stop:
-        raise CorruptData("a record has another length than it says")
+        raise CorruptData("a record does not match its declared length")
 
 
 def _refused(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
@@ -265,7 +262,7 @@ def _refused(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
 
 
 def _renumbered(data: bytes, count: int) -> bytes:
-    """The same records with offsets that follow each other."""
+    """The same records with consecutive offsets."""
     parts: list[bytes] = []
     position = 0
     for number in range(count):
@@ -279,7 +276,7 @@ def _renumbered(data: bytes, count: int) -> bytes:
 
 
 def _with(header: tuple[int, ...], attributes: int, max_timestamp: int, packed: bytes) -> bytes:
-    """A batch like the one of `header`, with other records or another newest timestamp."""
+    """Build a batch from `header` with new attributes, max timestamp and records."""
     length = HEADER_SIZE - LENGTH_FROM + len(packed)
     base_offset, _, epoch, magic, _, _, delta, base_timestamp, _, *rest = header
     head = HEADER.pack(base_offset, length, epoch, magic, 0, attributes, delta, base_timestamp, max_timestamp, *rest)

@@ -1,12 +1,9 @@
-"""Loading one partition's log from its directory, after a clean end or a crash.
+"""Loads one partition's log after a clean shutdown or a crash. It blocks.
 
-Lives here: what is scanned, rebuilt and cut. Runs before the loop serves anybody, so it may block.
-
-Crash story. A point vouches for everything below it: those bytes are whole, their index entries and a
-producer snapshot are on the disk. From the point on every batch is checked (header, order of offsets, CRC)
-and the log is cut at the first that is not whole: a write that was torn, or pages the disk lost. Index
-entries, leader epochs and producer states behind the point are made again from the batches. After a clean
-end the point is the log's end.
+Below the checkpoint, the bytes are complete and their index entries and a producer snapshot exist. From the checkpoint
+on, every batch is verified (header, offset order, CRC), and the log is truncated at the first invalid one: a torn write
+or lost pages. Index entries, leader epochs and producer state are rebuilt from those batches. After a clean shutdown
+the checkpoint is the log end.
 """
 
 from __future__ import annotations
@@ -66,7 +63,7 @@ _LEFTOVERS = (TEMPORARY_SUFFIX, APART_SUFFIX, ".deleted", ".cleaned")
 
 @dataclass(slots=True)
 class Recovered:
-    """What loading found: bytes that were scanned, bytes that were cut."""
+    """The bytes that recovery scanned and truncated."""
 
     scanned: int = 0
     cut: int = 0
@@ -75,12 +72,12 @@ class Recovered:
 class Hints(NamedTuple):
     """What the directory's checkpoints say of one log."""
 
-    clean: bool  # it was closed in order: nothing has to be scanned
-    point: int  # everything below was written whole
+    clean: bool  # it was shut down cleanly, so no scan is needed
+    point: int  # everything below was completely written
     synced: int  # everything below is on the disk
     start_offset: int | None
     cleaned: int = 0  # everything below was compacted
-    own: bool = False  # this process wrote or checked all of it: nothing has to be checked again
+    own: bool = False  # this process wrote or verified all of it
     listed: Sizes | None = None  # its segments at the last shutdown, if it is compacted
 
 
@@ -97,7 +94,7 @@ class Loader:
         self._point = LONG_MAX if hints.clean else hints.point
         self._synced = hints.synced
         self._settled = max(hints.synced, hints.cleaned)
-        self._hop_to = hints.point if hints.point > hints.synced else 0  # a point of this boot: nothing was lost below
+        self._hop_to = hints.point if hints.point > hints.synced else 0  # a written point: trust the bytes below
         self._clean = hints.clean
         self._own = hints.own
         self._start_offset = hints.start_offset
@@ -106,8 +103,8 @@ class Loader:
         self._snapshot = -1  # the one that the producers were loaded from
         self._found: dict[str, list[int]] = {}
         self._segments: list[Segment] = []
-        self._from_disk: Segment | None = None  # the cache has nothing of it that the disk does not have
-        self._start = 0  # where what is to be checked of that segment begins
+        self._from_disk: Segment | None = None  # the segment whose cached pages were dropped
+        self._start = 0  # the position where its scan starts
         self._cleaned = hints.cleaned
         self._listed = hints.listed if hints.clean else None
         self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
@@ -115,7 +112,7 @@ class Loader:
         self.result = Recovered()
 
     def prepare(self) -> None:
-        """Look which segments there are, and have the disk read what `load` will check. Raises OSError."""
+        """List the segments and prefetch what `load` will verify. Raises OSError."""
         log = self._log
         self._list_directory()
         segments = [Segment(self._files, log.directory, base) for base in self._found[LOG_SUFFIX]]
@@ -127,7 +124,7 @@ class Loader:
         segments = self._drop_below_start(segments)
         if not segments:
             segments = [Segment(self._files, log.directory, self._start_offset or 0)]
-        # Nothing can have been lost of what is not here any more.
+        # Offsets below the first segment need no recovery.
         self._point = max(self._point, segments[0].base_offset)
         self._load_epochs(segments)
         self._segments = segments
@@ -139,21 +136,18 @@ class Loader:
             self._files.read_ahead(last.opened().handle, min(last.size - self._start, SCAN_CHUNK), self._start)
 
     def close(self) -> None:
-        """Give every handle back: the log is not loaded after all."""
+        """Close all handles after an aborted load."""
         for segment in self._segments:
             segment.close()
 
     def load(self, silent_before_ms: int) -> Recovered:
-        """Fill the log with what its directory holds. Raises OSError.
-
-        Producers of a log that was last written before `silent_before_ms` are forgotten.
-        """
+        """Recover the log. Its producers expire if it was last written before `silent_before_ms`. Raises OSError."""
         log, segments = self._log, self._segments
         first = next((n for n, s in enumerate(segments[1:], 1) if s.base_offset > self._point), len(segments)) - 1
         for segment in segments[: first if self._clean else max(first - 1, 0)]:
             self._load_sealed(segment)
         if first and not self._clean:
-            # It may have been rolled just after the point: what sealing added to its indexes is not vouched for.
+            # It may have rolled just after the checkpoint, which then does not cover its final index entries.
             before = segments[first - 1]
             scan = self._rebuild(before, self._load_indexes(before, LONG_MAX), check=False)
             if scan.problem is not None:
@@ -186,7 +180,7 @@ class Loader:
             base, limit = segment.base_offset, following.base_offset
             end = segment.end_offset() if segment.size else base
             if end is None or end >= limit:
-                continue  # a batch that is not whole is found when it is read
+                continue  # an invalid batch is detected when it is read
             if any(base <= lost < limit for lost in self._lost_segments):
                 log.mark_missing(missing(Kind.GAP, end, limit))
             elif segment.size and limit > max(self._cleaned, log.start_offset):
@@ -204,7 +198,7 @@ class Loader:
             if parsed is not None and parsed[1] in self._found:
                 self._found[parsed[1]].append(parsed[0])
             elif name.endswith(_LEFTOVERS):
-                unlink_all(self._files, [f"{log.directory}/{name}"])  # a worker may be about to do so
+                unlink_all(self._files, [f"{log.directory}/{name}"])  # a background job may delete it too
             elif name == PARTITION_FILE:
                 self._load_topic_id(f"{log.directory}/{name}")
         for name in found:  # a crash came between the removal of a segment's log and that of its indexes
@@ -219,12 +213,12 @@ class Loader:
             self._log.topic_id = decode_partition_metadata(self._files.read_file(path))
             self._log.identified = True
         except CorruptData as error:
-            # The crash took its content: it is written again with the next append.
-            logger.warning("%s is not used: %s", path, error)
+            # The crash lost its content. The next append rewrites it.
+            logger.warning("ignoring %s: %s", path, error)
             self._files.unlink(path)
 
     def _drop_below_start(self, segments: list[Segment]) -> list[Segment]:
-        """Remove segments that lie wholly below the log's start: their removal was under way."""
+        """Finish deleting the segments that are entirely below the log start offset."""
         start = self._start_offset
         if start is None:
             return segments
@@ -237,13 +231,13 @@ class Loader:
         try:
             self._epochs.entries = decode_epochs(self._files.read_file(path)) if self._files.exists(path) else []
         except CorruptData as error:
-            logger.warning("%s is made again: %s", path, error)
+            logger.warning("rebuilding %s: %s", path, error)
         if not self._epochs.entries:
-            # Without the file every batch has to be asked.
+            # Without the file, the epochs must be rebuilt from all batches.
             self._clean, self._point = False, segments[0].base_offset
 
     def _load_sealed(self, segment: Segment) -> None:
-        """A segment below the point: its indexes are taken as they are if they can be."""
+        """Load a segment below the checkpoint, rebuilding its indexes only if they are invalid."""
         loaded = segment.offsets.load() and segment.times.load()
         if loaded and self._clean and not segment.size and segment.times.last is not None:
             self._lost_segments.append(segment.base_offset)
@@ -252,7 +246,7 @@ class Loader:
             if last is not None:
                 segment.max_timestamp, segment.max_timestamp_offset = last
             return
-        logger.warning("%s: its indexes are made again", segment.path())
+        logger.warning("%s: rebuilding its indexes", segment.path())
         self._rebuild(segment, self._load_indexes(segment, segment.base_offset), check=False)
         self._seal(segment)
 
@@ -263,7 +257,7 @@ class Loader:
         return last is None or last[1] < segment.size
 
     def _scan(self, segments: list[Segment], first: int) -> tuple[int, list[Segment]]:
-        """Check everything from the point on; the log's end and the segments that stay."""
+        """Verify everything from the checkpoint on. Returns the log end offset and the remaining segments."""
         prepared = segments[first] is self._from_disk
         start = self._start if prepared else self._load_indexes(segments[first], self._point)
         self._load_producers(segments, first, start)
@@ -271,7 +265,7 @@ class Loader:
         for number in range(first, len(segments)):
             segment = segments[number]
             if number > first:
-                # Compaction, which only touches what is settled, takes the last records of segments too.
+                # Gaps in the synced or cleaned part are normal: compaction also removes a segment's last records.
                 if segment.base_offset < end or end < segment.base_offset > self._settled:
                     self._keep_originals(segments[number:], end)
                     return end, self._cut(segments, number, f"it begins at {segment.base_offset}, not at {end}")
@@ -280,34 +274,34 @@ class Loader:
             end = scan.next_offset
             newest = segment.times.last
             if self._clean and (scan.problem is not None or (newest is not None and newest[1] >= end)):
-                # The marker said clean, the bytes say otherwise: look at all of the segment.
+                # The data contradicts the clean-shutdown marker, so verify the whole segment.
                 self._clean, self._point = False, segment.base_offset
                 return self._scan(segments, first)
             following = segments[number + 1].base_offset if number < len(segments) - 1 else LONG_MAX
             if scan.problem is not None and not self._give_up_room(segment, scan, following):
                 self._keep_originals(segments[number:], end)
                 self._cut_segment(segment, scan)
-                return end, self._cut(segments, number + 1, "it stands behind a batch that is not whole")
+                return end, self._cut(segments, number + 1, "it follows an incomplete or corrupt batch")
             if number < len(segments) - 1:
                 self._seal(segment)
         return end, segments
 
     def _rebuild(self, segment: Segment, start: int, *, check: bool) -> BatchScan:
-        """Make everything again that is known from the batches at `start` and behind it."""
+        """Rebuild indexes, epochs and producer state from the batches from the position `start` on."""
         handle = segment.opened().handle if segment.size else -1
         if segment.times.last is not None:
             segment.max_timestamp, segment.max_timestamp_offset = segment.times.last
         else:
             segment.max_timestamp, segment.max_timestamp_offset = NO_TIMESTAMP, segment.base_offset
         base, below = segment.base_offset, self._hop_to if check else LONG_MAX
-        end = segment.size if below > base else start  # nothing to hop over: then nothing is read twice
+        end = segment.size if below > base else start  # avoids reading twice if nothing is trusted
         scan = BatchScan(self._files, handle, start, end, check=False, next_offset=base, below=below)
         indexed = self._take(segment, scan, start)
         if not check:
             return scan
-        # What the written point vouches for was hopped over; the rest is read.
+        # Below the written point only headers were read. Verify the rest.
         if segment.size and segment is not self._from_disk:
-            # After a failed sync the cache holds what the disk does not: only what comes from the disk counts.
+            # After a failed sync the cache may hold data that the disk lacks, so read from the disk.
             self._files.drop_cached(handle)
         start = scan.position
         scan = BatchScan(self._files, handle, start, segment.size, check=True, next_offset=scan.next_offset)
@@ -316,7 +310,7 @@ class Loader:
         return scan
 
     def _take(self, segment: Segment, scan: BatchScan, indexed: int) -> int:
-        """Learn from the batches of `scan`; `indexed` is the position of the last index entry, then and at the end."""
+        """Index and replay the batches of `scan`. Takes and returns the position of the last index entry."""
         interval = self._log.config.index_interval_bytes
         latest, newest = self._epochs.latest, segment.max_timestamp
         for position, size, header in scan:
@@ -334,9 +328,9 @@ class Loader:
         return indexed
 
     def _load_indexes(self, segment: Segment, trusted: int) -> int:
-        """Keep the index entries that are vouched for: below `trusted`, and within the file.
+        """Keep the index entries that are below the offset `trusted` and within the file.
 
-        Returns the position of the last one: everything behind it is to be made again.
+        Returns the position of the last one; the indexes are rebuilt from there.
         """
         offsets, times = segment.offsets, segment.times
         if not offsets.load() or not times.load():
@@ -350,13 +344,13 @@ class Loader:
         offsets.keep(min(offsets.count_while(trusted, 0), offsets.count_while(segment.size, 1)))
         last = offsets.last
         if self._clean and trusted == LONG_MAX:
-            # As the last run closed them: what is not cut here has not to be written again at the end.
+            # Keep them as the shutdown left them, so that the next shutdown need not rewrite them.
             return last[1] if last is not None else 0
         times.keep(times.count_while(last[0] + 1, 1) if last is not None else 0)
         return last[1] if last is not None else 0
 
     def _load_producers(self, segments: list[Segment], first: int, start: int) -> None:
-        """Take the newest snapshot that is vouched for, and what the batches from there to `start` say."""
+        """Load the latest trusted snapshot, and replay the batches from there to the position `start`."""
         log = self._log
         log.producers.clear()
         self._replayed_to = segments[0].base_offset
@@ -367,12 +361,12 @@ class Loader:
             try:
                 log.producers.load_snapshot(self._files.read_file(path))
             except CorruptData as error:
-                logger.warning("%s is not used: %s", path, error)
+                logger.warning("ignoring %s: %s", path, error)
                 continue
             self._replayed_to = self._snapshot = offset
             break
         for segment in segments:
-            # What ended below is known from the files; what ended behind it is learned again.
+            # Aborts before the snapshot come from the files; later ones are replayed.
             segment.aborted.load()
             segment.aborted.cut(self._replayed_to)
         for number in range(first + 1):
@@ -383,7 +377,7 @@ class Loader:
             try:
                 begin = segment.find(self._replayed_to, stop) if stop else None
             except CorruptData as error:
-                logger.warning("its batches say nothing of their producers: %s", error)
+                logger.warning("skipping a segment while rebuilding the producer state: %s", error)
                 continue
             if begin is not None:
                 for at, size, header in BatchScan(self._files, segment.opened().handle, begin, stop, check=False):
@@ -391,9 +385,9 @@ class Loader:
                 aborted = segment.aborted
                 if len(aborted.entries) > aborted.flushed:
                     if aborted.entries[aborted.flushed].last_offset < self._point:
-                        aborted.save()  # a recovery point vouches for them, and the file has lost them
+                        aborted.save()  # the recovery point covers them, but the file lost them
                     else:
-                        log.unindexed[segment] = None  # the next start does not learn them again
+                        log.unindexed[segment] = None  # the next start will not replay them
 
     def _learn(self, header: Header, segment: Segment, position: int, size: int) -> None:
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
@@ -410,9 +404,9 @@ class Loader:
         self._log.unindexed[segment] = None
 
     def _give_up_room(self, segment: Segment, scan: BatchScan, following: int) -> bool:
-        """Whether there is nothing behind the last batch but room for more (see `room.py`): then that goes.
+        """Trim the segment and return True if only preallocated zeros follow its last batch.
 
-        `following`: where the next segment begins. Zeros in the place of batches that were there are a loss.
+        `following` is the next segment's base offset. Zeros where batches used to be are a loss instead.
         """
         handle = segment.opened().handle
         lost = scan.next_offset < min(self._point, following)
@@ -432,7 +426,7 @@ class Loader:
         lost = segment.size - scan.position
         self.result.cut += lost
         logger.warning(
-            "%s: cut at byte %d, offset %d, %d bytes go: %s",
+            "%s: truncated at byte %d, offset %d, removing %d bytes: %s",
             segment.path(),
             scan.position,
             scan.next_offset,
@@ -459,13 +453,13 @@ class Loader:
         log = self._log
         start = max(self._start_offset or 0, segments[0].base_offset)
         if start > end:
-            logger.error("%s: its end %d is below its start %d: it is emptied", log.directory, end, start)
+            logger.error("%s: log end offset %d is below log start offset %d: emptying it", log.directory, end, start)
             fresh = Segment(self._files, log.directory, start)
-            # Its name says where the log goes on: it is there before the others go, or offsets would begin again.
+            # Create it before deleting the others: its name keeps offsets from restarting.
             self._files.close(self._files.open_append(fresh.path()))
             self._files.sync_directory(log.directory)
-            self._cut(segments, 0, "the log begins behind it")
-            self._files.sync_directory(log.directory)  # if they came back, the fresh one would have to go
+            self._cut(segments, 0, "it is below the log start offset")
+            self._files.sync_directory(log.directory)  # if they reappeared, recovery would drop the new one
             segments, end = [fresh], start
             log.producers.clear()
         for offset in self._found[SNAPSHOT_SUFFIX]:
@@ -485,7 +479,7 @@ class Loader:
             segments[-1].reload_first_timestamp()
 
     def _await_sync(self, segments: list[Segment], end: int) -> None:
-        """Only what the recovery point covers is known to be on the disk."""
+        """Mark everything after the recovery point as unsynced."""
         log = self._log
         synced = max(min(self._synced, end), segments[0].base_offset)
         if synced < end:
@@ -495,6 +489,6 @@ class Loader:
             except CorruptData as error:
                 segment = log.segment_of(synced)
                 synced, place = segment.base_offset, (segment, 0)
-                logger.warning("it counts as synced up to %d only: %s", synced, error)
+                logger.warning("treating the log as synced only up to offset %d: %s", synced, error)
             log.synced_offset, log.synced_at = synced, place
         log.await_sync()

@@ -1,7 +1,6 @@
-"""Files that are to go, but not yet: `file.delete.delay.ms`.
+"""Deletes segments and partitions: renames them first, then removes them after `file.delete.delay.ms`.
 
-Lives here: what waits for its time, and who removes it then (a worker). The files have their last name already
-(`<name>.deleted`, `<directory>-delete`): a start removes what a crash or an early end left under such names.
+A start removes whatever a crash or shutdown left as `<name>.deleted` or `<directory>-delete`.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ logger = logging.getLogger(__name__)
 
 
 class Removals:
-    """What waits to be removed. All methods run on the loop."""
+    """The files that wait for deletion. All methods run on the loop."""
 
     def __init__(self, files: Files, clock: Clock, worker: Worker) -> None:
         self._files = files
         self._clock = clock
         self._worker = worker
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        self.holds = 0  # backups that still need files which may have to go: see `cut.py`
+        self.holds = 0  # running backups, which postpone deletions
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -45,7 +44,7 @@ class Removals:
         self._add(partial(remove_tree, self._files, path), delay_ms)
 
     def run(self, now_ms: int) -> None:
-        """Hand over what is due; `now_ms` is monotonic. Nothing goes while somebody holds it, unless all is to go."""
+        """Submit the deletions that are due at the monotonic `now_ms`. Backups postpone them, unless it is NEVER."""
         if self._waiting and (not self.holds or now_ms == NEVER):
             due = [work for at, work in self._waiting if at <= now_ms]
             self._waiting = [waiting for waiting in self._waiting if waiting[0] > now_ms]
@@ -61,17 +60,17 @@ class Removals:
 
 def _removed(_: object, failure: BaseException | None) -> None:
     if failure is not None:
-        logger.warning("deleted files are still there, the next start removes them: %s", failure)
+        logger.warning("deleted files could not be removed, the next start removes them: %s", failure)
 
 
 class Shortening(NamedTuple):
-    """A log begins later: the files that go, and what an emptied one goes on with."""
+    """An advanced log start offset: the files to delete, and the new files of an emptied log."""
 
     files: FencedFiles
     paths: list[str]
     delay_ms: int
     fresh: str | None  # the file of the new, empty segment
-    snapshot: tuple[str, bytes] | None  # the producers at its beginning
+    snapshot: tuple[str, bytes] | None  # the producer snapshot at its base offset
 
     @classmethod
     def of(cls, log: PartitionLog, gone: Sequence[Segment]) -> Shortening:
@@ -85,10 +84,10 @@ class Shortening(NamedTuple):
 
 
 def shorten(files: Files, root: str, start_offsets: bytes, logs: Sequence[Shortening]) -> list[tuple[int, list[str]]]:
-    """Logs begin later: say so on the disk, then put the files nobody reads any more aside. Raises OSError.
+    """Persist the new log start offsets, then rename the obsolete files to `.deleted`. Raises OSError.
 
-    Returns the files' new paths, with the time each group is to be kept. Where a log was emptied, the file it goes
-    on with is there first, so that its offsets never begin again.
+    Returns each log's deletion delay and renamed paths. An emptied log gets its new segment first, so that its offsets
+    never restart.
     """
     for each in logs:
         if each.fresh is not None:
@@ -112,7 +111,7 @@ def _begin_again(files: Files, fresh: str, snapshot: tuple[str, bytes] | None) -
 
 
 def put_aside(files: Files, paths: Sequence[str]) -> list[str]:
-    """Give the files that are there the name under which they wait for their removal; the new paths. Raises OSError."""
+    """Rename the existing files to `.deleted` and return the new paths. Raises OSError."""
     renamed: list[str] = []
     for path in paths:
         if files.exists(path):

@@ -1,19 +1,18 @@
-"""Closed segments of a log replaced by one that says the same in fewer bytes: what a cleaner does last.
+"""Swaps a compacted segment in for the closed segments that it replaces.
 
-Lives here: the renames and their order. What the new segment holds is the cleaner's. The caller has put the files of
-the new segment into the log's directory, whole and synced:
+The new segment's files are complete and synced, and named by the first replaced base offset:
 
-    <base>.log.cleaned  <base>.index.cleaned  <base>.timeindex.cleaned      base: that of the first segment replaced
+    <base>.log.cleaned  <base>.index.cleaned  <base>.timeindex.cleaned
 
-Crash story, each step begins after the one before it:
+The steps, in order:
 
-    1  .index, .timeindex, .txnindex: .cleaned -> .swap, then the .log; synced     a .log.swap means: it is whole
-    2  readers find the new segment under that name; the old ones' files -> .deleted
+    1  .cleaned -> .swap, the .log last, then a sync; so a .log.swap is always complete
+    2  readers switch to the new segment; the old files -> .deleted
     3  .swap -> no suffix, the .log last
 
-A start, by Kafka's rules: where `.cleaned` files are left, step 1 was under way, and `.swap` files from their offset
-on go. Of the others it removes the segments that begin within the offsets of a `.log.swap`, and renames them. What a
-replaced segment held beyond these offsets may so come back: all of it is obsolete, nothing is lost.
+Recovery follows Kafka. If `.cleaned` files remain, step 1 was interrupted, and `.swap` files from their offset on are
+deleted. For any other `.log.swap`, segments that start within its offsets are deleted and it is renamed. A replaced
+segment beyond those offsets may reappear; it holds only obsolete records, so nothing is lost.
 """
 
 from __future__ import annotations
@@ -42,12 +41,12 @@ from moldau.core.log.segment import Segment
 
 logger = logging.getLogger(__name__)
 
-# Called on the loop: None when the new segment stands in the place of the old ones, else why it does not.
+# Called on the loop with None after a successful swap, otherwise with the error.
 Replaced = Callable[[Exception | None], None]
 
 
 class Replacement:
-    """One replacement, from the new segment's files to the end. `begin` once; runs on the loop."""
+    """One swap. Call `begin` once, on the loop."""
 
     def __init__(
         self, files: Files, worker: Worker, removals: Removals, log: PartitionLog, old: Sequence[Segment]
@@ -61,7 +60,7 @@ class Replacement:
         self._done: Replaced = _ignore
 
     def begin(self, done: Replaced) -> None:
-        """Start; `done` is told how it ended. The old segments are neighbours, closed and synced."""
+        """Start the swap and call `done` at its end. The old segments must be consecutive, closed and synced."""
         self._done = done
         problem = self._problem()
         if problem is not None:
@@ -71,22 +70,22 @@ class Replacement:
         self._worker.submit(partial(_to_swap, self._worker_files, new), self._swapped)
 
     def _problem(self) -> str | None:
-        """What came between: a backup, or the log went, was cut, or lost its oldest segments to retention."""
+        """Why the swap cannot proceed: a backup, or the log was deleted, truncated or shortened by retention."""
         log, old = self._log, self._old
         if self._removals.holds:
-            return "a backup is taking the files; the next round compacts them"
+            return "a backup is using the files; the next round compacts them"
         if log.offline or log.deleted:
-            return "its log is not served any more"
+            return "its log is offline or deleted"
         segments = log.segments
         first = segments.index(old[0]) if old[0] in segments else -1
         if first < 0 or segments[first : first + len(old)] != old or first + len(old) >= len(segments):
-            return "the segments are gone, no neighbours, or not closed"
+            return "the segments are deleted, not consecutive or not closed"
         if segments[first + len(old)].base_offset > log.synced_offset:
             return "the segments are not synced"
         return None
 
     def _give_up(self, problem: str) -> None:
-        """The old segments stay; the new one's files go."""
+        """Keep the old segments and delete the new one's files."""
         base = self._old[0].base_offset
         paths = segment_paths(self._log.directory, base)
         left = [path + suffix for suffix in (SWAP_SUFFIX, CLEANED_SUFFIX) for path in paths]
@@ -113,24 +112,24 @@ class Replacement:
     def _aside(self, new: Segment, renamed: list[str] | None, failure: BaseException | None) -> None:
         log = self._log
         if self._worker_files.gone:
-            failure = failure or StorageError("the log was deleted or cut")
+            failure = failure or StorageError("the log was deleted or truncated")
         elif renamed is not None:
             self._removals.files(renamed, log.config.file_delete_delay_ms)
             try:
                 new.rename("", self._files)
             except OSError as error:
                 failure = error
-            if new not in log.segments:  # retention took it meanwhile, and found no files under their last names
+            if new not in log.segments:  # retention deleted it meanwhile, but missed the .swap files
                 self._removals.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
         if failure is not None:
-            # It is served as it is; the next start goes on with the renames.
-            self._done(StorageError(f"{new.path()} could not get its last name: {failure}"))
+            # It is served under its .swap name; the next start completes the renames.
+            self._done(StorageError(f"{new.path()} could not be renamed: {failure}"))
         else:
             self._done(None)
 
 
 def finish_replacements(files: Files, directory: str) -> None:
-    """Before a log is loaded: bring what a crash interrupted to its end, or back. Raises OSError."""
+    """Complete or undo the swaps that a crash interrupted, before a log is loaded. Raises OSError."""
     cleaned: list[tuple[int, str]] = []
     swaps: list[tuple[int, str]] = []
     for name in files.list(directory):
@@ -144,7 +143,7 @@ def finish_replacements(files: Files, directory: str) -> None:
         files.unlink(f"{directory}/{segment_file(base, suffix)}{SWAP_SUFFIX}")
     for base in [base for base, suffix in kept if suffix == LOG_SUFFIX]:
         end = _end_of(files, f"{directory}/{segment_file(base, LOG_SUFFIX)}{SWAP_SUFFIX}", base)
-        logger.info("%s: the cleaned segment at %d takes the place of those below %d", directory, base, end)
+        logger.info("%s: the cleaned segment at %d replaces those below %d", directory, base, end)
         for name in files.list(directory):
             parsed = parse_segment_file(name)
             if parsed is not None and base <= parsed[0] < end and parsed[1] != SNAPSHOT_SUFFIX:
@@ -157,7 +156,7 @@ def finish_replacements(files: Files, directory: str) -> None:
 
 
 def _end_of(files: Files, path: str, base: int) -> int:
-    """The offset behind a segment's last batch."""
+    """The end offset of a segment file."""
     handle = files.open_read(path)
     try:
         scan = BatchScan(files, handle, 0, files.size(handle), check=False, next_offset=base)
@@ -169,7 +168,7 @@ def _end_of(files: Files, path: str, base: int) -> int:
 
 
 def _to_swap(files: Files, new: Segment) -> Segment:
-    """On the worker: from here on the new segment is the one that counts. Raises OSError."""
+    """Rename the new segment to `.swap`, which commits the swap. Runs on a thread. Raises OSError."""
     new.rename(SWAP_SUFFIX, files)
     files.sync_directory(new.directory)
     new.measure()
@@ -177,4 +176,4 @@ def _to_swap(files: Files, new: Segment) -> Segment:
 
 
 def _ignore(error: Exception | None) -> None:
-    """Nobody asked."""
+    """The default callback."""

@@ -1,7 +1,7 @@
-"""Batches of another replica's log, on their way into this one: checked, and kept byte for byte.
+"""Appends a leader's batches to a follower's log, byte for byte.
 
-A leader decided on them when they were appended there. So nothing is decided again here: offsets, epochs and sequences
-are taken over. What is checked is that the bytes are whole and follow the end of this log.
+The leader has validated them, so offsets, epochs and sequences are accepted as they are. The follower checks only that
+each batch is intact and follows its log end offset.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FRO
 
 
 def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> Refusal | None:
-    """Take the whole batches in `records` into this loop turn's write; a batch that is cut at the end is left out.
+    """Append the complete batches in `records`, ignoring a partial last one.
 
-    `leader_epoch` is that of the leader when it was asked: batches of a later epoch may contradict what this log holds,
-    and are asked for again. On a refusal the batches ahead of the broken one stay.
+    `leader_epoch` is the epoch of the Fetch request. Batches of a later epoch may conflict with this log, so they are
+    skipped and fetched again. After a rejection, the batches before the invalid one stay.
     """
     position, end = 0, len(records)
     while end - position >= HEADER_SIZE:
@@ -27,7 +27,7 @@ def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> 
         base, length, epoch, magic, crc, _, delta, _, _, _, _, _, _ = header
         size = length + LENGTH_FROM
         if magic != MAGIC or size < HEADER_SIZE or delta < 0:
-            return _corrupt(log, base, "its header is not one of a batch")
+            return _corrupt(log, base, "its header is invalid")
         if position + size > end or epoch > leader_epoch:
             return None
         tail = bytes(records[position + CRC_FROM : position + size])
@@ -51,5 +51,5 @@ def first_offsets(records: Buffer) -> tuple[int, int] | None:
 
 
 def _corrupt(log: PartitionLog, offset: int, why: str) -> Refusal:
-    text = f"{log.topic}-{log.partition}: the batch at offset {offset} cannot be taken over: {why}"
+    text = f"{log.topic}-{log.partition}: the batch at offset {offset} cannot be appended: {why}"
     return Refusal(ErrorCode.CORRUPT_MESSAGE, text)

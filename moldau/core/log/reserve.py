@@ -1,11 +1,8 @@
-"""Room on the disk that users' records cannot take: a file that is given up when the disk is full.
+"""A file that reserves disk space and is deleted when the disk is full.
 
-Lives here: when the file is made and given up. Who writes what meanwhile is `writer.py`'s.
-
-A broker that starts, and a topic that is deleted, have to write first: to the metadata, to checkpoints. On a full disk
-they do it in this room. Until there is enough free space for the file again, nothing but metadata is appended, or
-producers would take the room at once. Crash story: the file has no content that anybody reads, so any state of it
-will do.
+Starting a broker and deleting a topic both need to write metadata and checkpoints; on a full disk they use this space.
+Until the file fits again only metadata is appended, or producers would take the space at once. Its content is never
+read, so any state after a crash is valid.
 """
 
 from __future__ import annotations
@@ -20,12 +17,12 @@ logger = logging.getLogger(__name__)
 
 DISK_FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
 
-# A small disk keeps no more than this part of it.
+# The reserve takes at most 1/SHARE of the disk.
 SHARE = 16
 
 
 class Reserve:
-    """The file of one log directory. `size` 0: there is none, and a full disk is nothing special."""
+    """The reserve of one log directory. A `size` of 0 disables it and the handling of a full disk."""
 
     def __init__(self, files: Files, root: str, size: int) -> None:
         self._files = files
@@ -33,10 +30,10 @@ class Reserve:
         self._path = f"{root}/{RESERVE_FILE}"
         self._size = size
         self.given_up = False  # the disk is full
-        self.kept = size == 0  # nothing is to be done: the file is there, or not wanted
+        self.kept = size == 0  # the file exists or is disabled
 
     def open(self) -> None:
-        """At a start: see whether there is enough room, and give up what is kept if not. Raises OSError."""
+        """At startup, release the reserve if the disk is nearly full. Raises OSError."""
         there = self._files.exists(self._path)
         if self._size == 0:
             if there:
@@ -49,28 +46,28 @@ class Reserve:
             self.give_up()
 
     def opened(self) -> None:
-        """The directory is open, and that took less than was feared: records need not be refused."""
+        """After recovery, recreate the reserve if it fits, so that records are not rejected needlessly."""
         if self.given_up and self.take():
             self.taken()
 
     def noticed(self) -> None:
-        """Records found no room. That may be a quota, or the file's own limit: nothing is given up for these."""
+        """After a write found no space, release the reserve if the disk is really full; a quota may be the cause."""
         if self._size and not self._fits(*self._measure()):
             self.give_up()
 
     def give_up(self) -> bool:
-        """The disk is full. Returns whether that made room, so that a write may be tried again. For any thread."""
+        """Delete the file because the disk is full. Returns whether that freed space for a retry. Thread-safe."""
         if self._size == 0:
             return False
         self.given_up, self.kept = True, False
         try:
             self._files.unlink(self._path)
         except OSError:
-            return False  # another thread did it, or it could never be made
+            return False  # already deleted, or never created
         return True
 
     def take(self) -> bool:
-        """Make the file, if that leaves some room to others. Blocks."""
+        """Create the file if some space remains free afterwards. Blocks."""
         wanted, free = self._measure()
         if not self._fits(wanted, free):
             return False
@@ -81,19 +78,19 @@ class Reserve:
             finally:
                 self._files.close(handle)
         except OSError as error:
-            logger.info("%s: no room can be reserved: %s", self.root, error)
+            logger.info("%s: disk space cannot be reserved: %s", self.root, error)
             if self._files.exists(self._path):
                 self._files.unlink(self._path)
             return False
         return True
 
     def taken(self) -> None:
-        """On the loop: `take` had success. Unless the disk was full again meanwhile, and the file given up."""
+        """Record on the loop that the file was created, unless it has been released again since."""
         if self._files.exists(self._path):
             self.given_up, self.kept = False, True
 
     def missing(self) -> int:
-        """How many more bytes have to be free before records are taken again."""
+        """How many more bytes must be free before records are accepted again."""
         wanted, free = self._measure()
         return max(wanted + wanted // 4 - free, 0)
 
@@ -104,5 +101,5 @@ class Reserve:
         try:
             total, free = self._files.space(self.root)
         except OSError:
-            return self._size, 0  # a disk that does not even say this has no room
+            return self._size, 0  # treat an unreadable disk as full
         return min(self._size, total // SHARE), free

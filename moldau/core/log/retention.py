@@ -1,14 +1,11 @@
-"""Which of a log's oldest segments are to go: `retention.bytes` and `retention.ms`, by Kafka's rules.
+"""Deletes a log's oldest segments according to `retention.bytes` and `retention.ms`.
 
-Lives here: the decision, and its walk over a directory's logs. Nothing here touches a file: the log forgets the
-segments (`PartitionLog.drop_segments`), its directory has their files removed (`directory.py`).
+As in Kafka, only committed segments of topics with `delete` in their cleanup policy are deleted, first by size and then
+by age. A segment is deleted if the rest of the log still has `retention.bytes`, or if its largest timestamp is older
+than `retention.ms`. A non-empty active segment is replaced by an empty one.
 
-Kafka's rules: only what is committed goes; size first, then age; a segment goes while all that is left behind it
-still has `retention.bytes`, or when its newest record is older than `retention.ms`; the active segment goes too when
-it holds something, and an empty one takes its place. A topic without `delete` in its policy keeps everything.
-
-Age counts from a segment's newest timestamp, which producers choose. A segment with a record dated far in the future
-stays, and so does everything behind it: the log says so, once for each such segment.
+Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later ones,
+which is logged once per segment.
 """
 
 from __future__ import annotations
@@ -24,13 +21,13 @@ from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
 
-# Logs looked at in one loop turn.
+# Logs checked per loop turn.
 SLICE = 200
 
-# Clocks differ, and unless told otherwise a broker takes timestamps up to an hour ahead.
+# Clocks differ, and by default a broker accepts timestamps up to an hour ahead.
 FAR_MS = MS_PER_HOUR
 
-# Partitions that one walk names in a line each; of the others it tells the number.
+# Partitions that one check names in the log; the others are only counted.
 NAMED = 10
 
 
@@ -50,7 +47,7 @@ def retain(log: PartitionLog, now_ms: int) -> int:
     first, size = log.start_offset, sum(segment.size for segment in log.segments[:count])
     log.drop_segments(count)
     logger.info(
-        "%s: %d segments (%d bytes) are beyond %s: offsets %d to %d go",
+        "%s: %d segments (%d bytes) exceed %s: deleting offsets %d to %d",
         log.directory,
         count,
         size,
@@ -88,7 +85,7 @@ def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int) ->
 
 
 def _droppable(log: PartitionLog, skip: int) -> Iterator[Segment]:
-    """Segments whose every record is committed, oldest first, but for an empty active one."""
+    """The fully committed segments, oldest first, except an empty active one."""
     segments = log.segments
     committed = log.committed_offset
     for index in range(skip, len(segments)):
@@ -107,17 +104,17 @@ def held_by_future(log: PartitionLog, now_ms: int) -> Segment | None:
 
 
 class Retention:
-    """Walks over a directory's logs now and then, some of them a loop turn. Runs on the loop."""
+    """Checks the retention of a directory's logs, a few per loop turn."""
 
     def __init__(self, logs: Callable[[], list[PartitionLog]], call_soon: Callable[..., object]) -> None:
         self._logs = logs
         self._call_soon = call_soon
         self._todo: list[PartitionLog] = []
-        self._held: dict[PartitionLog, int] = {}  # by future timestamps: the segment's base offset
-        self._held_before: dict[PartitionLog, int] = {}  # as of the last walk: these were logged
+        self._held: dict[PartitionLog, int] = {}  # base offsets blocked by future timestamps
+        self._held_before: dict[PartitionLog, int] = {}  # the same at the last check; already logged
 
     def begin(self, now_ms: int) -> None:
-        """Look at every log that somebody leads; `now_ms` is the wall clock. Nothing while a walk goes on."""
+        """Start a check of all hosted logs, unless one is running. `now_ms` is wall-clock time."""
         if not self._todo:
             self._todo = [log for log in self._logs() if log.listener is not None]
             self._look(now_ms)
@@ -128,7 +125,7 @@ class Retention:
             try:
                 retain(log, now_ms)
             except OSError as error:
-                logger.warning("%s: its retention has to wait: %s", log.directory, error)
+                logger.warning("%s: its retention check is postponed: %s", log.directory, error)
             segment = held_by_future(log, now_ms)
             if segment is not None:
                 self._held[log] = segment.base_offset
@@ -138,13 +135,13 @@ class Retention:
             self._report_held()
 
     def _report_held(self) -> None:
-        """At the end of a walk: name what future timestamps hold, unless the last walk found the same."""
+        """Log the segments that future timestamps block, unless the last check did."""
         news = [log for log, base in self._held.items() if self._held_before.get(log) != base]
         for log in news[:NAMED]:
             segment = log.segments[0]
             logger.warning(
                 "%s: retention.ms deletes nothing: the segment at offset %d has a record dated in the future (%s). "
-                "Delete these records, or wait; message.timestamp.after.max.ms refuses such timestamps",
+                "Delete these records, or wait; message.timestamp.after.max.ms rejects such timestamps",
                 log.directory,
                 segment.base_offset,
                 _date(segment.max_timestamp),

@@ -1,11 +1,10 @@
-"""Room ahead of a file that many small appends go to, so that their syncs find its size already on the disk.
+"""Preallocates space at the end of a segment, to speed up the syncs of small appends.
 
-When a file has grown, `fdatasync` waits for the file system's journal as well: 210 us on ext4, and 125 us where only
-the bytes are new. So the newest file of a log whose appends wait for the disk is made longer than what it holds, by
-zeros that take no space. They go when the log is rolled, held, closed, or idle for a moment; after a crash, recovery
-cuts them off.
+If a file has grown, `fdatasync` also waits for the file system's journal: 210 us instead of 125 us on ext4. So the
+active segment of a durable log is extended with sparse zeros. They are trimmed when the log is rolled, paused, closed
+or briefly idle, and by recovery after a crash.
 
-Invariant: an append goes behind the end of the file. So while there is room, everything is written by `write` here.
+An ordinary append would land after the zeros, so all writes must use `Preallocation.write` while they exist.
 """
 
 from __future__ import annotations
@@ -16,22 +15,22 @@ from moldau.core.base.files import Buffer, Files, OpenFile
 from moldau.core.base.options import KIB
 
 ROOM_BYTES = 256 * KIB
-SMALL_BYTES = 16 * KIB  # a larger write takes longer than what is won
+SMALL_BYTES = 16 * KIB  # larger writes gain nothing
 
 
 def is_room(files: Files, handle: int, position: int, size: int) -> bool:
-    """Whether a file of `size` bytes has nothing from `position` on but room. Raises OSError."""
+    """Whether a file of `size` bytes holds only preallocated zeros from `position` on. Raises OSError."""
     length = size - position
     return length <= ROOM_BYTES and not files.pread(handle, length, position).strip(b"\0")
 
 
 class Room:
-    """The zeros behind one file, and a handle that writes into them."""
+    """The preallocated space of one file, and a handle for positional writes into it."""
 
     __slots__ = ("_end", "_files", "file")
 
     def __init__(self, files: Files, path: str, size: int) -> None:
-        """Make room behind the `size` bytes that the file holds. Raises OSError."""
+        """Preallocate after the file's `size` bytes. Raises OSError."""
         self._files = files
         self.file = OpenFile(files, files.open_write(path))
         self._end = size
@@ -42,7 +41,7 @@ class Room:
             raise
 
     def write(self, pieces: Sequence[Buffer], position: int) -> None:
-        """Write all of it. Raises OSError; some bytes may be there then."""
+        """Write all pieces. Raises OSError, possibly after a partial write."""
         rest = memoryview(b"".join(pieces))
         small = len(rest) <= SMALL_BYTES
         while rest:
@@ -56,10 +55,10 @@ class Room:
         self._end = position + ROOM_BYTES
 
     def give_up(self, size: int) -> None:
-        """The file ends behind its `size` bytes again. Raises OSError; then there is still room."""
+        """Trim the file to `size` and close. Raises OSError, in which case the space stays preallocated."""
         self._files.truncate(self.file.handle, size)
         self.close()
 
     def close(self) -> None:
-        """Give the handle back; a worker that writes keeps it open."""
+        """Release the handle; a running write keeps it open."""
         self.file.release()

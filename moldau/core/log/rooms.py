@@ -1,4 +1,4 @@
-"""Which logs of a directory have room behind their batches (`room.py`): those that small appends keep coming to."""
+"""Decides which logs get preallocated space: those with a steady stream of small durable appends."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from moldau.core.log.partition_log import PartitionLog
 logger = logging.getLogger(__name__)
 
 LOOK_MS = 500
-APPENDS_FIRST = 8  # so many between two looks: a log that is written to now and then keeps the size it has
-ROOMS_MAX = 64  # each has one more open file; the syncs of more logs are those of the whole file system
+APPENDS_FIRST = 8  # appends within one check interval before a log qualifies
+ROOMS_MAX = 64  # each needs a descriptor, and more logs are synced by syncfs anyway
 
 
 class Rooms:
-    """See the module. All methods run on the loop."""
+    """The policy of one log directory. All methods run on the loop."""
 
     def __init__(self, files: Files) -> None:
-        # A disk of somebody's own may want to see every append as one.
+        # A custom `Files` may need to see every append as a `writev`.
         self._wanted = getattr(files, "makes_room", False)
         self._appends: dict[PartitionLog, int] = {}
-        self._seen: dict[PartitionLog, int] = {}  # logs with room, and where each ended at the last look
+        self._seen: dict[PartitionLog, int] = {}  # preallocated logs: end offset at the last check
         self._looked_ms = 0
 
     def appended(self, log: PartitionLog) -> None:
-        """A small append whose producer waits for the disk was written."""
+        """Count a small write to a durable log."""
         if log.segments[-1].room is not None or not self._wanted:
             return
         appends = self._appends[log] = self._appends.get(log, 0) + 1
@@ -34,12 +34,12 @@ class Rooms:
         try:
             log.make_room()
         except OSError as error:
-            logger.debug("%s: no room is made ahead: %s", log.directory, error)
+            logger.debug("%s: preallocation failed: %s", log.directory, error)
             return
         self._seen[log] = log.written_offset
 
     def look(self, now_ms: int) -> None:
-        """Logs that got nothing since the last look lose their room. To be called often."""
+        """Trim the logs that were idle since the last check. Call it often."""
         if now_ms - self._looked_ms < LOOK_MS:
             return
         self._looked_ms = now_ms
@@ -51,7 +51,7 @@ class Rooms:
                 self._seen[log] = log.written_offset
 
     def give_up_all(self) -> None:
-        """Every file ends where its batches end. Nothing is on its way to the disk."""
+        """Trim all logs. No write may be in flight."""
         for log in list(self._seen):
             self._give_up(log)
 

@@ -1,11 +1,9 @@
-"""What a broker and the process that looks at records for it say to each other.
+"""The messages between the broker and the process that validates and recompresses batches.
 
-    job      head size (uint32) | batch size (uint32) | head: JSON | the batch
-    outcome  head size (uint32) | batch size (uint32) | head: JSON, `null` when it was taken | the batch to store
+    job     head size (uint32) | batch size (uint32) | head: JSON | the batch
+    result  head size (uint32) | batch size (uint32) | head: JSON, `null` if accepted | the batch to store
 
-Of a topic with moldau.append.condition=key-version an outcome's head has what its records claim.
-
-Lives here: this form, and what the process does with one job. Outcomes come in the order of their jobs.
+For a conditional topic, the result's head holds the version claims. Results arrive in the order of the jobs.
 """
 
 from __future__ import annotations
@@ -25,7 +23,7 @@ SIZES = struct.Struct(">II")
 
 
 class Job(NamedTuple):
-    """Rules to apply to a batch (one whole batch, with a true header and checksum); see `record_rules.apply`."""
+    """The arguments of `validate_records` for one batch."""
 
     rules: Rules
     batch: bytes
@@ -37,7 +35,6 @@ Outcome = bytes | Refusal
 
 
 def run(job: Job) -> Outcome:
-    """Do one job."""
     try:
         return record_rules.apply(job.rules, job.batch, job.now_ms, job.place)
     except TooLarge as error:
@@ -68,13 +65,13 @@ def read_job(read: Callable[[int], bytes]) -> Job | None:
 
 
 class OutcomeReader:
-    """Cuts outcomes from bytes as they come. Raises CorruptData for what is none."""
+    """Splits a byte stream into results. Raises CorruptData for malformed input."""
 
     def __init__(self) -> None:
         self._rest = bytearray()
 
     def feed(self, data: bytes) -> list[Outcome]:
-        """The outcomes that are whole by now."""
+        """The results that `data` completes."""
         rest = self._rest
         rest += data
         outcomes: list[Outcome] = []
@@ -109,7 +106,7 @@ def _outcome(frame: bytes) -> Outcome:
         code, message, records = head
         return Refusal(ErrorCode(code), message, tuple((number, text) for number, text in records))
     except (TypeError, ValueError, KeyError, AttributeError) as error:
-        raise CorruptData(f"what is said of a batch is not understood: {head}") from error
+        raise CorruptData(f"malformed validation result: {head}") from error
 
 
 def _framed(head: object, batch: bytes) -> bytes:
@@ -125,4 +122,4 @@ def _unframed(sizes: bytes, read: Callable[[int], bytes]) -> tuple[Any, bytes]:
             raise CorruptData("a frame ends early")
         return json.loads(text), batch
     except (struct.error, ValueError) as error:
-        raise CorruptData(f"what came is no frame: {error}") from error
+        raise CorruptData(f"malformed frame: {error}") from error

@@ -1,7 +1,6 @@
-"""What one partition gathered in a loop turn, on its way to its files.
+"""One partition's buffered appends as a single write, and the functions that perform it or roll it back.
 
-Lives here: the run's data, and the calls that put it on the disk or take it off again. They run on the
-loop or on the write worker and touch nothing but files.
+They touch only files, and run on the loop or on the write thread.
 """
 
 from __future__ import annotations
@@ -38,15 +37,15 @@ class Part:
 
 
 class Source(NamedTuple):
-    """The log that a run is of, as its files know it."""
+    """What a write needs to know about its log."""
 
-    files: FencedFiles  # for whoever writes it on a worker
+    files: FencedFiles  # for the write thread
     topic_id: bytes
-    empty: bool  # nothing was ever written of it: its directory may have to be made
+    empty: bool  # never written, so its directory may not exist yet
 
 
 class Run:
-    """The parts of one gather (more than one only when a segment was rolled in between), and how to take it back."""
+    """The buffered appends of one log, with their undo data. There are several parts only if a segment was rolled."""
 
     __slots__ = ("batches", "end_offset", "mark", "parts", "size", "source", "undo")
 
@@ -63,7 +62,7 @@ class Run:
 
 
 class Hold(Run):
-    """Stands in for a run while a log's files change their place: nothing is written of it."""
+    """A placeholder for a write in flight, which pauses the log's writes."""
 
     __slots__ = ()
 
@@ -72,11 +71,11 @@ class Hold(Run):
 
 
 class CutFailed(StorageError):
-    """A write failed and its file could not be cut back: the directory cannot be used any more."""
+    """A write failed and could not be rolled back, so the log directory must go offline."""
 
 
 def write_run(files: Files, run: Run) -> None:
-    """Append everything. On OSError the files are cut back to what they held before. Raises OSError, CutFailed."""
+    """Write all parts. After an OSError the files are rolled back. Raises OSError, WriteRollbackFailed."""
     try:
         for part in run.parts:
             segment = part.segment
@@ -93,9 +92,9 @@ def write_run(files: Files, run: Run) -> None:
 
 
 def _make_directory(files: Files, source: Source, segment: Segment, *, first: bool) -> None:
-    """A partition's directory is made at its first append, with the id of its topic, since a name may come back.
+    """Create the partition's directory at its first append, with the topic id, since names can be reused.
 
-    It is never made again, and never below a root that is not ours: a disk that went away must not be written beside.
+    It is never recreated, and never created in a root without the lock file: the disk may have been unmounted.
     """
     path = f"{segment.directory}/{PARTITION_FILE}"
     if files.exists(path):
@@ -109,7 +108,7 @@ def _make_directory(files: Files, source: Source, segment: Segment, *, first: bo
 
 
 def joined(pieces: list[Buffer], size: int) -> list[Buffer]:
-    """The same bytes in fewer pieces, where that is cheaper to hand over."""
+    """Join many small buffers if that makes the write cheaper."""
     return [b"".join(pieces)] if len(pieces) > JOIN_PIECES and size < JOIN_BYTES else pieces
 
 
@@ -121,7 +120,7 @@ def _write(files: Files, handle: int, pieces: list[Buffer], size: int) -> None:
 
 
 def _write_rest(files: Files, handle: int, pieces: list[Buffer], written: int) -> None:
-    """Go on after a short write."""
+    """Continue after a short write."""
     rest = list(pieces)
     while rest:
         while rest and written >= len(rest[0]):
@@ -134,7 +133,7 @@ def _write_rest(files: Files, handle: int, pieces: list[Buffer], written: int) -
 
 
 def cut_back(files: Files, run: Run, error: OSError) -> None:
-    """Make the files what they were before `run`, whose write ended in `error`. Raises CutFailed."""
+    """Restore the files to their state before `run`, which failed with `error`. Raises WriteRollbackFailed."""
     try:
         with unless_gone:
             for part in reversed(run.parts):
@@ -143,8 +142,10 @@ def cut_back(files: Files, run: Run, error: OSError) -> None:
                     continue
                 if part.segment.file is not None:  # else it could not be opened, and nothing was written
                     files.truncate(part.segment.file.handle, part.position)
-                # Segments that the run itself began go with it; the log forgets them too.
+                # Delete the segments that this write created; the log drops them too.
                 if part is not run.parts[0]:
                     files.unlink(path)
     except OSError as second:
-        raise CutFailed(f"{run.parts[0].segment.directory}: {error}; cutting the file back: {second}") from error
+        raise CutFailed(
+            f"{run.parts[0].segment.directory}: {error}; truncating the partial write failed too: {second}"
+        ) from error

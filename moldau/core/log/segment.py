@@ -1,8 +1,4 @@
-"""One segment of a log: a file of batches with its two indexes, and slices of it for readers.
-
-Lives here: counted handles, and what is known of one segment. Which segment a batch goes to is
-`partition_log.py`'s, writing is `writer.py`'s.
-"""
+"""One log segment: a file of batches with its indexes, and slices of it for readers."""
 
 from __future__ import annotations
 
@@ -31,10 +27,7 @@ logger = logging.getLogger(__name__)
 
 
 class FileSlice:
-    """Whole or cut batches: `length` bytes at `position` of an open file.
-
-    Born with one reference, which its owner gives back by `release`.
-    """
+    """`length` bytes at `position` of an open file; the last batch may be partial. Its creator must `release` it."""
 
     __slots__ = ("file", "length", "position", "unproven")
 
@@ -43,7 +36,7 @@ class FileSlice:
         self.file = file
         self.position = position
         self.length = length
-        self.unproven = unproven  # set: it must not be served before `prove`
+        self.unproven = unproven  # if set, `verify` must run before it is served
 
     def __len__(self) -> int:
         return self.length
@@ -53,20 +46,19 @@ class FileSlice:
         return self.file.handle
 
     def prove(self) -> None:
-        """Check what was not looked at since the process began. Blocks. Raises CorruptData, OSError."""
+        """Verify the bytes that this process has not checked yet. Blocks. Raises CorruptData, OSError."""
         if self.unproven is not None:
             self.unproven.check(self.file._files, self.file.handle)
 
     def proven(self) -> None:
-        """`prove` found nothing wrong: it may be served."""
+        """Record that `verify` succeeded."""
         self.unproven = None
 
     def retain(self) -> None:
-        """One more holder."""
         self.file.references += 1
 
     def release(self) -> None:
-        """One holder less; the slice must not be read after its last."""
+        """Drop one reference. The slice must not be read after the last."""
         self.file.release()
 
     def read(self) -> bytes:
@@ -75,7 +67,7 @@ class FileSlice:
 
 
 class Segment:
-    """A file of batches from `base_offset` on. `size` counts what is written, not what is still gathered."""
+    """A file of batches from `base_offset` on. `size` counts written bytes, not buffered ones."""
 
     __slots__ = (
         "_files",
@@ -99,12 +91,12 @@ class Segment:
         self._files = files
         self.directory = directory
         self.base_offset = base_offset
-        self.suffix = suffix  # while it takes the place of others: see `replacing.py`
+        self.suffix = suffix  # .cleaned or .swap during a swap
         self.size = 0
-        self.proof: Proof | None = None  # of what lay in its file when it was loaded; None: all is our own
+        self.proof: Proof | None = None  # for bytes from an earlier run; None if there are none
         self.durable = False  # whether the directory's entry of its file was synced
         self.file: OpenFile | None = None
-        self.room: Room | None = None  # set: appends are written by it
+        self.room: Room | None = None  # if set, all appends go through it
         self.offsets = OffsetIndex(files, self.path(INDEX_SUFFIX), base_offset)
         self.times = TimeIndex(files, self.path(TIME_INDEX_SUFFIX), base_offset)
         self.aborted = AbortedIndex(files, self.offsets)
@@ -117,7 +109,7 @@ class Segment:
         return f"{self.directory}/{segment_file(self.base_offset, suffix)}{self.suffix}"
 
     def rename(self, suffix: str, files: Files) -> None:
-        """Move the files to names with another suffix behind their own, the log last. Raises OSError."""
+        """Replace the extra suffix of all its files, the `.log` last. Raises OSError."""
         for kind in (TIME_INDEX_SUFFIX, INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, LOG_SUFFIX):
             path = self.path(kind)
             if files.exists(path):
@@ -126,14 +118,14 @@ class Segment:
         self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
 
     def relocate(self, directory: str) -> None:
-        """Its files are in another directory now, and on the disk. One without bytes may have none yet."""
+        """Point to its synced copy in another directory. An empty segment may have no file yet."""
         self.close()
         self.directory = directory
         self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
         self.durable = self.size > 0
 
     def measure(self) -> None:
-        """Take size, indexes and newest timestamp from the files of a segment that is whole. Raises OSError."""
+        """Load the size, indexes and largest timestamp from the files of a complete segment. Raises OSError."""
         handle = self._files.open_read(self.path())
         try:
             self.size = self._files.size(handle)
@@ -145,10 +137,7 @@ class Segment:
             self.max_timestamp, self.max_timestamp_offset = self.times.last
 
     def opened(self, files: Files | None = None) -> OpenFile:
-        """The log file, opened if it was not (and made, if it is not there). Raises OSError.
-
-        `files`: what a worker may reach the partition by.
-        """
+        """The log file, opened or created if necessary. Background jobs pass their fenced `files`. Raises OSError."""
         file = self.file
         if file is None:
             file = self.file = OpenFile(self._files, (files or self._files).open_append(self.path()))
@@ -158,21 +147,18 @@ class Segment:
         """The log file with a reference for the caller to release; a closed segment stays closed. Raises OSError."""
         file = self.file
         if file is None:
-            return OpenFile(self._files, self._files.open_read(self.path()))  # soon given back: never refused
+            return OpenFile(self._files, self._files.open_read(self.path()))  # short-lived, so not limited
         file.retain()
         return file
 
     def close(self) -> None:
-        """Give the handle back; slices that are out keep it open."""
+        """Release the handle; outstanding slices keep it open."""
         file, self.file = self.file, None
         if file is not None:
             file.release()
 
     def roll_ms(self, config: LogConfig) -> int:
-        """How much younger than the first record one may be and still belong here.
-
-        The jitter is made from the segment's name, so that it is the same after a restart.
-        """
+        """The maximum time span of the segment's records. The jitter derives from its path, so it survives restarts."""
         roll_ms = config.segment_ms
         if "compact" in config.cleanup_policy:
             roll_ms = min(roll_ms, config.max_compaction_lag_ms)  # else its records could not be compacted in time
@@ -181,19 +167,19 @@ class Segment:
         return roll_ms
 
     def find(self, offset: int, end: int) -> int | None:
-        """The position of the batch that holds `offset` or, in a gap, the one behind it; None: not below `end`.
+        """The position of the batch that contains `offset`, or of the next one in a gap; None if it is not below `end`.
 
-        An index entry that does not fit the log is passed over. Raises OSError, CorruptData.
+        An index entry that does not match the log is ignored. Raises OSError, CorruptData.
         """
         entry = self.offsets.floor(offset)
-        if entry is not None and entry[1] >= self.size:  # of a batch that is still gathered
+        if entry is not None and entry[1] >= self.size:  # its batch is not written yet
             entry = self.offsets.last_below(self.size, 1)
         start = 0
         if entry is not None:
             if self._fits(entry):
                 start = entry[1]
             else:
-                logger.warning("%s: the index entry %s does not fit the log", self.path(), entry)
+                logger.warning("%s: the index entry %s does not match the log", self.path(), entry)
         scan = self._scan(start, end)
         for position, _, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= offset:
@@ -216,7 +202,7 @@ class Segment:
         return scan.next_offset if scan.problem is None else None
 
     def _fits(self, entry: tuple[int, int]) -> bool:
-        """Whether a batch with the entry's last offset stands where the entry says."""
+        """Whether the batch at the entry's position has the entry's last offset."""
         last_offset, position = entry
         content = self._files.pread(self.opened().handle, HEADER_SIZE, position)
         if len(content) < HEADER_SIZE:

@@ -51,7 +51,7 @@ def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int
             for topic, partition, base, size in lines:
                 found.setdefault((topic, int(partition)), {})[int(base)] = int(size)
     except (CorruptData, ValueError) as error:
-        logger.warning("%s is not used: %s", path, error)
+        logger.warning("ignoring %s: %s", path, error)
         return {}
     return found
 

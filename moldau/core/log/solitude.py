@@ -1,44 +1,42 @@
-"""Whether a sync round may run on the loop itself, because nobody is there to miss the loop.
+"""Decides when a sync round may run on the event loop instead of a thread.
 
-A thread that syncs wakes two sleeping processors: one to begin, one to say that it is done. That is a fifth of what a
-lone producer waits for. So while one client sends one request after the other and the disk is quick, the loop syncs by
-itself. Who joins it waits once for a sync that is under way, and the next rounds are the thread's again.
-
-Lives here: the rule. Pure: how long a round took is an argument.
+Syncing on a thread needs two wake-ups, which are a fifth of a lone producer's latency. So the loop syncs inline while a
+single client sends one request at a time and the disk is fast. A second client waits for at most one inline sync; later
+rounds use the thread again.
 """
 
 from __future__ import annotations
 
 from typing import Protocol
 
-ROUNDS = 32  # in a row that were quick and for one request each, before the loop syncs
+ROUNDS = 32  # consecutive fast single-request rounds before syncing inline
 QUICK_MS = 10
 
 
 class Counted(Protocol):
-    """Who receives the requests of clients."""
+    """Counts the requests received from clients."""
 
-    requests: int  # that came so far
+    requests: int
 
 
 class Solitude:
-    """The rounds of one log directory that its producers wait for."""
+    """The policy for the durable sync rounds of one log directory."""
 
     __slots__ = ("_before", "_counted", "_rounds", "other_nodes")
 
     def __init__(self, counted: Counted) -> None:
         self._counted = counted
-        self._before = 0  # requests, when the last round ended
+        self._before = 0  # the request count at the end of the last round
         self._rounds = 0
-        self.other_nodes = True  # there are some, which wait for votes and heartbeats of this one
+        self.other_nodes = True  # other nodes wait for this one's votes and heartbeats
 
     @property
     def holds(self) -> bool:
-        """Whether the round that is about to begin is for a client that is alone."""
+        """Whether the next round may run inline."""
         return self._rounds >= ROUNDS and self._counted.requests - self._before <= 1 and not self.other_nodes
 
     def ended(self, took_ms: int) -> None:
-        """A round is over."""
+        """Record a finished round."""
         requests = self._counted.requests
         self._rounds = self._rounds + 1 if requests - self._before <= 1 and took_ms <= QUICK_MS else 0
         self._before = requests

@@ -1,8 +1,4 @@
-"""The reading half of a partition's log: finding offsets in its segments, and slices for readers.
-
-Lives here: everything that only reads by offset. Look-up by time is in `times.py`, appending, rolling and
-cutting in `partition_log.py`.
-"""
+"""The read side of a partition's log: finds offsets in its segments and returns file slices."""
 
 from __future__ import annotations
 
@@ -33,7 +29,7 @@ OUT_OF_RANGE = Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 class StoredLog:
-    """Segments in order, and three ends: assigned (`end_offset`), written, synced. All are batch boundaries."""
+    """The segments in order, and three end offsets: assigned, written and synced. All are batch boundaries."""
 
     __slots__ = (
         "_opened",
@@ -62,12 +58,11 @@ class StoredLog:
         self.end_offset = self.written_offset = self.synced_offset = last.base_offset
         self.written_at: Place = (last, last.size)
         self.synced_at: Place = self.written_at
-        # Where earlier reads began and ended: the next read of a reader at the tail begins there, and so do those of
-        # others that read the same. None of them must search for it.
+        # Caches where reads started and ended, so that tailing consumers need no index lookup.
         self._positions: dict[int, Place] = {}
         self._opened: list[Segment] = []
         self.damage: Damage | None = None
-        # Offsets between segments that the start found unaccounted for. They are damage unless the topic is compacted.
+        # Offset gaps between segments found at startup. They are damage unless the topic is compacted.
         self.gaps: tuple[tuple[int, int], ...] = ()
 
     def mark_damaged(self, reason: str, below: int | None = None) -> None:
@@ -118,11 +113,11 @@ class StoredLog:
         return sum(segment.size for segment in self.segments)
 
     def read(self, offset: int, max_bytes: int, *, upto: int, at_least_one: bool) -> FileSlice | Refusal | None:
-        """Stored bytes from the batch that holds `offset` on, all from one segment and below `upto`.
+        """A slice of one segment, from the batch that contains `offset` up to at most `upto`.
 
-        `upto` is a batch boundary that is written. The bytes may end within a batch at `max_bytes`, but the
-        first batch is whole: when it alone is larger, it is given with `at_least_one`, and None without.
-        None also when there is nothing below `upto`. The caller releases the slice. Raises OSError, CorruptData.
+        `upto` must be a written batch boundary. The slice may end within a batch at `max_bytes`, but its first batch is
+        complete: if that alone is larger, it is returned only with `at_least_one`. Returns None if there is nothing to
+        read. The caller releases the slice. Raises OSError, CorruptData.
         """
         if offset >= upto:
             return None if offset <= self.end_offset else OUT_OF_RANGE
@@ -155,22 +150,22 @@ class StoredLog:
         return self._proven(segment, proof, FileSlice(file, position, length), offset)
 
     def _proven(self, segment: Segment, proof: Proof, piece: FileSlice, offset: int) -> FileSlice:
-        """A piece of what lay on the disk before: cut where something broken stands, or to be proven first.
+        """Shorten a slice of old bytes at known corruption, and mark it if it needs verification.
 
-        Raises CorruptData when nothing in front of it is left.
+        Raises CorruptData if nothing is left.
         """
         start, end = piece.position, piece.position + piece.length
         if proof.broken_at is not None and end > proof.broken_at:
             piece.length = max(0, proof.broken_at - start)
             if not piece.length:
                 piece.release()
-                raise DamagedSegment(f"{segment.path()}: broken from byte {proof.broken_at} on")
+                raise DamagedSegment(f"{segment.path()}: corrupt from byte {proof.broken_at} on")
             end = proof.broken_at
         if proof.covers(start, end):
             return piece
         next_offset = proof.offset_at(start)
         if next_offset is None:
-            # What the search for `offset` passed by is looked at as well: a wrong offset there would hide records.
+            # Also verify the batches that the lookup skipped: a corrupt offset there could hide records.
             entry = segment.offsets.floor(offset)
             start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
         last = segment is self.segments[-1]
@@ -207,15 +202,15 @@ class StoredLog:
                 if google_crc32c.value(data[start + CRC_FROM : end]) != header[CHECKSUM]:
                     raise DamagedSegment(f"{self.directory}: the batch at offset {first} does not match its checksum")
                 if (start and first < offset) or not offset <= last < upto:
-                    raise DamagedSegment(f"{self.directory}: offset {first} stands where {offset} was expected")
+                    raise DamagedSegment(f"{self.directory}: found offset {first} where {offset} was expected")
                 offset = last + 1
                 yield data[start:end]
                 start = end
             if start == 0:
-                raise DamagedSegment(f"{self.directory}: no whole batch stands at offset {offset}")
+                raise DamagedSegment(f"{self.directory}: no complete batch at offset {offset}")
 
     def end_offset_for(self, epoch: int, current: int) -> tuple[int, int]:
-        """What OffsetForLeaderEpoch answers; see `LeaderEpochs.end_offset_for`. `current` is the leader's epoch."""
+        """The result for OffsetForLeaderEpoch. `current` is the leader's epoch."""
         return self.leader_epochs.end_offset_for(epoch, self.end_offset, current)
 
     def segment_of(self, offset: int) -> Segment:
@@ -241,7 +236,7 @@ class StoredLog:
         return min(int(base), offset)
 
     def relocate(self, directory: str) -> None:
-        """The same files are in another directory now, whole and synced. Readers keep those that they hold."""
+        """Point to a complete, synced copy in another directory. Readers keep their open files."""
         for segment in self.segments:
             segment.relocate(directory)
         self._opened.clear()
@@ -249,7 +244,7 @@ class StoredLog:
         self.synced_offset, self.synced_at = self.written_offset, self.written_at
 
     def _begin_at(self, offset: int) -> list[Segment]:
-        """Nobody reads below `offset` any more; the segments that lie wholly below it, taken out of the log."""
+        """Advance the log start offset. Removes and returns the segments entirely below it."""
         if offset > self.start_offset:
             self.start_offset = offset
             self.leader_epochs.advance_start(offset)
@@ -268,7 +263,7 @@ class StoredLog:
         return gone
 
     def replace_segments(self, old: list[Segment], new: Segment) -> None:
-        """Put `new` in the place of neighbours that are closed and synced. Their files are the caller's business."""
+        """Replace consecutive closed and synced segments with `new`. The caller deletes their files."""
         first = self.segments.index(old[0])
         self.segments[first : first + len(old)] = [new]
         following = self.segments[first + 1]
@@ -277,7 +272,7 @@ class StoredLog:
         self._let_go(old)
 
     def _let_go(self, gone: list[Segment]) -> None:
-        """Segments that are no part of the log any more: readers keep the files they hold."""
+        """Close removed segments. Readers keep their open files."""
         for segment in gone:
             if segment in self._opened:
                 self._opened.remove(segment)
@@ -306,7 +301,7 @@ class StoredLog:
         positions[offset] = (segment, position)
 
     def opened(self, segment: Segment) -> OpenFile:
-        """The segment's file; of sealed segments only the few used last stay open."""
+        """The segment's file. Only the few most recently opened inactive segments stay open."""
         if segment.file is None and segment is not self.segments[-1]:
             self._keep_open(segment)
             self._check_size(segment)

@@ -1,16 +1,13 @@
-"""Sync rounds of one log directory: one after the other, each for everything that was written before it began.
+"""The sync rounds (group commit) of one log directory. Each covers everything written before it began.
 
-Lives here: what a round covers, how it reaches the disk, and what its end means. Two sets of rounds exist
-side by side: one for logs whose appends wait for it, one for page-cache logs (rolls, flush.messages), so
-that a gigabyte of the latter does not delay the former.
+There are two sets of rounds: one for durable logs, and one for page-cache logs (rolls, `flush.messages`), so that a
+gigabyte of the latter does not delay the former.
 
-Crash story: a partition's synced offset moves only after its own files, the directory entries that lead to
-them and its leader epochs are on the disk. A sync that failed is never tried again: the kernel has dropped
-what it could not write, and a second call would report success for data that is gone.
+A partition's synced offset advances only after its files, their directory entries and its leader epochs are synced. A
+failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
 
-The kernel reports a lost page once to each open file. So each set of rounds has a handle of its own to sync the file
-system by, and no log is in a round of both sets at the same time: one of them would take the other's error for its own
-success.
+The kernel reports a lost page once per open file. So each set has its own syncfs handle, and a log is never in both
+sets' rounds at once: one round could consume the error and the other report success.
 """
 
 from __future__ import annotations
@@ -36,10 +33,10 @@ from moldau.core.log.stored import Place
 logger = logging.getLogger(__name__)
 
 
-# Producers that wait for each answer come back together, a little after a round answered them. A round that begins at
-# once leaves them to the next one, so that each waits for two. After a small round the next begins only when as much
-# has come as was answered, or when nothing came for some loop turns, or after a millisecond; after a large one at
-# once, because then the loop has enough to do while it runs.
+# Synchronous producers return together, shortly after a round acknowledged them. If the next round began at once, each
+# would wait for two. So after a small round the next one lingers until as many bytes have arrived again, nothing has
+# arrived for some loop turns, or a millisecond has passed. After a large round it starts at once, since the loop has
+# enough to do meanwhile.
 GATHER_MAX = 4096
 GATHER_TURNS = 32
 GATHER_MS = 1
@@ -57,7 +54,7 @@ class _Covered(NamedTuple):
 
 
 class SyncPlan(NamedTuple):
-    """What one round does on the worker: nothing but files."""
+    """The file operations of one round."""
 
     handles: list[int]
     directories: dict[str, Files]
@@ -66,7 +63,7 @@ class SyncPlan(NamedTuple):
 
     @property
     def is_one_file(self) -> bool:
-        """Nothing but more bytes of a file that was there before."""
+        """Whether it only syncs the data of one existing file."""
         return len(self.handles) == 1 and not self.directories and not self.contents and self.filesystem is None
 
 
@@ -75,7 +72,7 @@ def _no_room() -> bool:
 
 
 class SyncRounds:
-    """See the module. All methods run on the loop, `run_plan` on the worker, or there too: see `solitude.py`."""
+    """One set of rounds. Methods run on the loop; `run_plan` runs on a thread, or inline by `InlineSyncPolicy`."""
 
     def __init__(
         self, files: Files, clock: Clock, config: DirectoryConfig, worker: Worker, root: str, root_handle: int
@@ -97,16 +94,16 @@ class SyncRounds:
         self.unsynced_bytes = 0  # written, and waiting for a round to end
         self.stopped = False
         self.saves_epochs = True
-        self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: rounds never wait for company
+        self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
         self.solitude: Solitude | None = None  # None: rounds never run on the loop
-        self._gather_bytes = 0  # the next round would rather begin with this much
-        self._gather_turns = 0  # but waits no more loop turns than this
+        self._gather_bytes = 0  # the next round lingers for this many bytes
+        self._gather_turns = 0  # but for at most this many loop turns
         self._polling = False
         self._done_ms = 0
-        self.make_room: Callable[[], bool] = _no_room  # for the worker, when the disk is full
+        self.make_room: Callable[[], bool] = _no_room  # called on the thread when the disk is full
         self.on_round: Callable[[], None] = _nothing
         self.on_failure: Callable[[str], None] = _complain
-        self.on_timed: Callable[[int], None] | None = None  # hears how many milliseconds each round took
+        self.on_timed: Callable[[int], None] | None = None  # called with each round's duration in ms
         self.rounds = 0
 
     @property
@@ -143,7 +140,7 @@ class SyncRounds:
         try:
             self._borrow(wanted)
         except OSError as error:
-            logger.warning("%s: the sync has to wait, a file cannot be opened: %s", self._root, error)
+            logger.warning("%s: the sync is postponed, a file cannot be opened: %s", self._root, error)
             return
         self._wanted = later
         self._running_bytes, self._new_bytes = self._new_bytes, 0
@@ -165,7 +162,7 @@ class SyncRounds:
         return {covered.log: None for covered in others.running if covered.log in self._wanted}
 
     def _waits_for_company(self) -> bool:
-        """Whether who was just answered may still come back in time for this round."""
+        """Whether to linger, because the producers just acknowledged may send again in time."""
         if self.call_soon is None or self._polling:
             return self._polling
         if self._gather_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > GATHER_MS:
@@ -181,7 +178,7 @@ class SyncRounds:
         self.start()
 
     def sync_now(self, logs: list[PartitionLog]) -> None:
-        """Sync what recovery found, before the loop serves anybody. Blocks. Raises OSError."""
+        """Sync recovered logs at startup. Blocks. Raises OSError."""
         self._borrow(logs)
         try:
             run_plan(self._files, self._plan(logs), self.make_room)
@@ -196,7 +193,7 @@ class SyncRounds:
         self._wanted.pop(log, None)
 
     def _borrow(self, logs: Iterable[PartitionLog]) -> None:
-        """Hold every file that is to be synced. Raises OSError, and holds none then."""
+        """Retain every file to be synced. Raises OSError, in which case none is retained."""
         try:
             for log in logs:
                 for segment in log.unsynced:
@@ -213,7 +210,7 @@ class SyncRounds:
     def _plan(self, logs: Iterable[PartitionLog]) -> SyncPlan:
         directories: dict[str, Files] = {}
         contents: list[tuple[Files, str, bytes]] = []
-        known: list[tuple[Files, str, bytes]] = []  # the cache has it, so that syncfs brings it along
+        known: list[tuple[Files, str, bytes]] = []  # already written, so syncfs covers it
         for log in logs:
             for segment in log.unsynced:
                 if not segment.durable:
@@ -253,7 +250,7 @@ class SyncRounds:
         moved: list[PartitionLog] = []
         for log, offset, place, generation, epochs_version in covered:
             if generation != log.generation or log.worker_files.gone:
-                continue  # it was deleted or cut meanwhile, or changes its place
+                continue  # deleted, truncated or being moved
             newer = self.saves_epochs and epochs_version > log.leader_epochs.saved_version
             if newer and offset > log.segments[0].base_offset:
                 log.leader_epochs.saved_version = epochs_version
@@ -265,7 +262,7 @@ class SyncRounds:
         self._gather_turns = GATHER_TURNS
         self._done_ms = self._clock.monotonic_ms()
         if self._gather_bytes == 0:
-            self.start()  # the next round runs while the answers of this one are written
+            self.start()  # overlaps the next round with sending these responses
         for log in moved:
             if log.listener is not None:
                 log.listener.on_synced()
@@ -276,13 +273,13 @@ class SyncRounds:
 
 
 def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_room) -> None:
-    """Bring a round's files to the disk. Raises OSError."""
+    """Write and sync a round's files. Raises OSError."""
     try:
         _write_contents(plan)
     except OSError as error:
         if error.errno not in DISK_FULL or not make_room():
             raise
-        _write_contents(plan)  # records found room, the small files beside them did not
+        _write_contents(plan)  # the records fit, but the small files did not
     if plan.filesystem is not None:
         files.sync_filesystem(plan.filesystem)
         return
@@ -303,7 +300,7 @@ def _write_contents(plan: SyncPlan) -> None:
 
 
 def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
-    """How the files below `root` are to reach the disk."""
+    """The sync method for the file system of `root`."""
     return choose(
         files.filesystem_type(root),
         kernel_reports=files.filesystem_sync_reports_errors(),
@@ -313,7 +310,7 @@ def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
 
 
 def _nothing() -> None:
-    """Nobody waits for rounds."""
+    """The default callback."""
 
 
 def _complain(problem: str) -> None:

@@ -1,7 +1,6 @@
-"""Finding records of a log by timestamp.
+"""Looks up offsets by timestamp, for ListOffsets.
 
-Lives here: the time index, then batch headers, then the records of one batch, which may have to be
-decompressed. A batch whose header lies about its largest timestamp is believed.
+It searches the time index, then batch headers, then the records of one batch. A header's max timestamp is trusted.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ logger = logging.getLogger(__name__)
 
 
 class Found(NamedTuple):
-    """A record: where it is, its timestamp, the leader epoch of its batch."""
+    """A record's offset and timestamp, and the leader epoch of its batch."""
 
     offset: int
     timestamp: int
@@ -50,9 +49,9 @@ def first_since(log: StoredLog, timestamp: int, upto: int) -> Found | None:
 
 
 def newest(log: StoredLog, upto: int) -> Found | None:
-    """The first record below `upto` with the largest timestamp there is. Raises OSError, CorruptData.
+    """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData.
 
-    As in Kafka it may lie below the log's start, while its segment is there: finding the next one could take seconds.
+    As in Kafka, it may be below the log start offset while its segment exists: finding the next could take seconds.
     """
     best: tuple[int, Segment, int] | None = None
     for segment in log.segments:
@@ -67,9 +66,9 @@ def newest(log: StoredLog, upto: int) -> Found | None:
 
 
 def timestamp_from(log: StoredLog, offset: int) -> int | None:
-    """When the first record from `offset` on was written, as far as its batch says it: the batch's first timestamp.
+    """The first timestamp of the batch at or after `offset`, or None. Closed files stay closed.
 
-    None when there is none. Files that are closed stay so. Raises OSError, CorruptData.
+    Raises OSError, CorruptData.
     """
     first = log.segments.index(log.segment_of(offset))
     for segment in log.segments[first:]:
@@ -92,9 +91,9 @@ def timestamp_from(log: StoredLog, offset: int) -> int | None:
 
 
 def _start(log: StoredLog, segment: Segment, timestamp: int) -> int:
-    """From where on the segment is searched: below that offset every record is older."""
+    """The offset at which to start searching the segment; all earlier records are older."""
     entry = segment.times.floor(timestamp)
-    if entry is not None and entry[1] >= log.written_offset:  # of a batch that is still gathered
+    if entry is not None and entry[1] >= log.written_offset:  # its batch is not written yet
         entry = segment.times.last_below(log.written_offset, 1)
     if entry is None or entry[1] < log.start_offset:
         return segment.base_offset
@@ -102,12 +101,12 @@ def _start(log: StoredLog, segment: Segment, timestamp: int) -> int:
         if (header[MAX_TIMESTAMP], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]) == entry:
             return entry[1]
         break
-    logger.warning("%s: the time index entry %s does not fit the log", segment.path(), entry)
+    logger.warning("%s: the time index entry %s does not match the log", segment.path(), entry)
     return segment.base_offset
 
 
 def _newest_below(log: StoredLog, segment: Segment, upto: int) -> tuple[int, int]:
-    """The largest timestamp below `upto`, and the last offset of its batch; the segment's newest lies beyond."""
+    """The largest timestamp below `upto` and the last offset of its batch, if the segment's largest is later."""
     timestamp, offset, start = NO_TIMESTAMP, segment.base_offset, 0
     known = segment.times.last_below(upto, 1)
     if known is not None:

@@ -1,7 +1,7 @@
-"""Rules for the timestamps of a batch that a client appends.
+"""Validates the timestamps of a produced batch, and applies LogAppendTime.
 
-Lives here: what is refused, and how a batch gets the broker's time. Only the header decides: the records of a batch
-whose header lies about them are not looked at (a stated deviation); those of a refused one are, to name the wrong ones.
+Only the header decides, which is a documented deviation from Kafka. The records of a rejected batch are read to list
+the invalid ones.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ _ATTRIBUTES = struct.Struct(">h")
 _MAX_TIMESTAMP = struct.Struct(">q")
 _MAX_TIMESTAMP_AT = 35 - CRC_FROM
 
-# Of larger batches the wrong records are not named.
+# Invalid records are not listed for larger batches.
 NAMED = 256
 NAMED_UNPACKED = 256 * KIB
 
-# Less than any timestamp that a header can hold: as a limit it lets nothing pass unseen.
+# Below any possible timestamp: as a limit, it sends every batch to the slow path.
 BELOW_ALL = -(1 << 63) - 1
 
 _REJECTED = Refusal(ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp")
 
 
 def problem(config: LogConfig, clock: Clock, attributes: int, base: int, newest: int, batch: Buffer) -> Refusal | None:
-    """Why a batch with these header fields is not taken, or None."""
+    """The rejection of a batch with these header fields, or None."""
     if config.log_append_time:
         return _naming_records(config, clock.wall_ms(), batch) if attributes & APPEND_TIME else None
     if newest == NO_TIMESTAMP:
@@ -50,7 +50,7 @@ def problem(config: LogConfig, clock: Clock, attributes: int, base: int, newest:
 
 
 def _naming_records(config: LogConfig, now_ms: int, batch: Buffer) -> Refusal:
-    """The refusal of a batch, with its wrong records where finding them costs little."""
+    """The rejection of a batch, listing its invalid records if that is cheap."""
     header = HEADER.unpack_from(batch)
     if header[RECORD_COUNT] > NAMED:
         return _REJECTED
@@ -67,7 +67,7 @@ def _naming_records(config: LogConfig, now_ms: int, batch: Buffer) -> Refusal:
 
 
 def renew(tail: Buffer, attributes: int, newest: int) -> tuple[int, Buffer]:
-    """The CRC and the bytes of a batch from its attributes on, under other attributes and another max timestamp."""
+    """Set the attributes and max timestamp in a batch's CRC-covered part. Returns the new CRC and bytes."""
     changed = bytearray(tail)
     _ATTRIBUTES.pack_into(changed, 0, attributes)
     _MAX_TIMESTAMP.pack_into(changed, _MAX_TIMESTAMP_AT, newest)

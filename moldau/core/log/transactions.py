@@ -1,8 +1,7 @@
-"""Transactions in one partition's log: batches and markers as they are appended, what a restart learns, who reads.
+"""Applies transactional batches and markers to the producer state and the transaction index.
 
-Lives here: the way of a transactional batch or a marker into the producers' states and the index of aborted
-transactions, and which of those a reader has to know. What is known of each producer is `producers.py`'s; whether a
-transaction may be written to is its coordinator's.
+It covers appends, replication and recovery, and finds the aborted transactions for a Fetch. Whether a partition belongs
+to a transaction is the coordinator's decision.
 """
 
 from __future__ import annotations
@@ -36,10 +35,9 @@ def build_marker(producer: tuple[int, int], coordinator_epoch: int, wall_ms: int
 def admit(
     producers: ProducerStates, segment_for: Callable[[int], Segment], header: Header, offset: int, tail: Buffer
 ) -> Duplicate | Refusal | None:
-    """Decide on a batch that is transactional, a marker, or comes while transactions are open.
+    """Validate and record a batch at `offset` that is transactional or arrives while transactions are open.
 
-    It is to lie at `offset`, a marker in the segment that `segment_for` gives for its size. `tail` is what its checksum
-    covers.
+    `segment_for` returns the segment for a marker of a given size. `tail` is the CRC-covered part of the batch.
     """
     _, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     if attributes & CONTROL:
@@ -62,12 +60,12 @@ def _admit_marker(
 
 
 def content_at(files: Files, handle: int, position: int, size: int) -> bytes:
-    """What follows the header of the batch of `size` bytes at `position`. Raises OSError."""
+    """The bytes after the header of the batch at `position`. Raises OSError."""
     return files.pread(handle, size - HEADER_SIZE, position + HEADER_SIZE)
 
 
 def learn(producers: ProducerStates, segment: Segment, header: Header, content: Callable[[], bytes]) -> None:
-    """What a batch that is in the log, in `segment`, says of its producer; `content` reads what follows its header."""
+    """Replay a stored batch of `segment` into the producer state. `content` reads the bytes after its header."""
     offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     if attributes & CONTROL:
         learn_marker(producers, segment, header, content())
@@ -78,7 +76,7 @@ def learn(producers: ProducerStates, segment: Segment, header: Header, content: 
 
 
 def learn_replicated(producers: ProducerStates, segment: Segment, header: Header, tail: bytes) -> None:
-    """Take over what a batch, about to lie in `segment`, says of its producer; it can be taken back."""
+    """Replay a leader's batch that is appended to `segment`, with an undo entry."""
     offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     state = producers.state(producer_id)
     if not attributes & (CONTROL | TRANSACTIONAL):
@@ -94,7 +92,7 @@ def learn_replicated(producers: ProducerStates, segment: Segment, header: Header
 
 
 def learn_marker(producers: ProducerStates, segment: Segment, header: Header, content: bytes) -> None:
-    """A marker that is in the log, in `segment`; `content` is what follows its header."""
+    """Replay a marker of `segment`. `content` is the bytes after its header."""
     base_offset, _, _, _, _, _, delta, _, timestamp, producer_id, epoch, _, _ = header
     offset = base_offset + delta
     try:
@@ -107,7 +105,7 @@ def learn_marker(producers: ProducerStates, segment: Segment, header: Header, co
 
 
 def _note(producers: ProducerStates, segment: Segment, ended: tuple[int, int, int], kind: int | None) -> None:
-    """Put an aborted transaction into the index: producer, first offset, and that of its marker."""
+    """Index an aborted transaction. `ended` is (producer id, first offset, marker offset)."""
     producer_id, first, offset = ended
     if kind == ABORT and first >= 0:
         oldest = producers.first_open()
@@ -115,16 +113,16 @@ def _note(producers: ProducerStates, segment: Segment, ended: tuple[int, int, in
 
 
 def _coordinator_epoch(content: bytes) -> int:
-    """The value of the one record is the last thing in it, but for the count of headers."""
+    """The coordinator epoch ends the record's value, which only the header count follows."""
     if not content:
-        return -1  # emptied by a cleaning
+        return -1  # emptied by compaction
     return int.from_bytes(content[-5:-1], "big", signed=True)
 
 
 def aborted_in(log: StoredLog, offset: int, piece: FileSlice, upto: int) -> list[AbortedTransaction]:
-    """The aborted transactions that a reader of `piece`, which begins at `offset` and ends below `upto`, must know.
+    """The aborted transactions for a Fetch of `piece`, which starts at `offset` and ends below `upto`.
 
-    In the order of their markers; some may lie behind the piece, in the same segment.
+    They are in marker order, and may include some that start later in the same segment.
     """
     found: list[AbortedTransaction] = []
     segments = log.segments

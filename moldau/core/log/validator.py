@@ -1,8 +1,6 @@
-"""Why a Produce request's records are not taken: the slow half of the checks `PartitionLog.append` makes.
+"""Validates a produced batch, reporting errors in the same order as Kafka.
 
-Lives here: the refusals for what is wrong with the bytes themselves, in the order Kafka finds them.
-Producer sequences are `producers.py`'s. The fast half is one expression in `append`; this runs only when
-it says no, and finds out what.
+This is the slow path: it runs only when the combined check in `PartitionLog.append` fails, to find the reason.
 """
 
 from __future__ import annotations
@@ -30,14 +28,14 @@ _MINIMUM_LENGTH = 14
 def examine(
     batch: Buffer, max_bytes: int, segment_bytes: int, *, internal: bool, transactional: bool = False
 ) -> Refusal | int:
-    """The size of the one batch in `batch` (fewer than 12 bytes behind it are ignored), or why it is refused."""
+    """The size of the single batch in `batch`, ignoring fewer than 12 trailing bytes, or its rejection."""
     found = one_batch(batch)
     if isinstance(found, Refusal):
         return found
     size = found
     base_offset, _, _, _, crc, attributes, delta, _, _, producer_id, _, sequence, count = HEADER.unpack_from(batch)
     if base_offset != 0 and not internal:
-        return _invalid(f"The base offset of a batch in a request is 0, not {base_offset}")
+        return _invalid(f"The base offset of a batch in a request must be 0, not {base_offset}")
     if size > max_bytes and not internal:
         return Refusal(
             ErrorCode.MESSAGE_TOO_LARGE, f"The batch has {size} bytes; the topic's max.message.bytes is {max_bytes}"
@@ -50,9 +48,9 @@ def examine(
         return Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
     if not internal:
         if attributes & CONTROL:
-            return _invalid("Clients do not write control records")
+            return _invalid("Clients are not allowed to write control records")
         if attributes & TRANSACTIONAL and not transactional:
-            # Kafka's answer to a transactional batch in a request that names no transactional id.
+            # Kafka's error for a transactional batch in a request without a transactional id.
             return Refusal(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     if producer_id >= 0 and sequence < 0 and not internal:
         return _invalid(f"A batch with a producer id has the sequence {sequence}")
@@ -64,14 +62,14 @@ def examine(
 
 
 def one_batch(batch: Buffer) -> Refusal | int:
-    """The size of the one whole batch of the right format in `batch`; a refusal when there is none, or another."""
+    """The size of the batch, or a rejection unless `batch` holds exactly one complete batch of version 2."""
     size = _batch_size(batch, 0)
     if isinstance(size, Refusal):
         return size
     if size == 0:
-        return _invalid("There is no whole record batch")
+        return _invalid("There is no complete record batch")
     if batch[_MAGIC_AT] != MAGIC:
-        return _invalid(f"Only batches of format {MAGIC} are taken, not {batch[_MAGIC_AT]}")
+        return _invalid(f"Only batches of format {MAGIC} are accepted, not {batch[_MAGIC_AT]}")
     if size < HEADER_SIZE:
         return Refusal(ErrorCode.CORRUPT_MESSAGE, f"A batch of {size} bytes does not hold its header")
     following = _batch_size(batch, size)
@@ -83,7 +81,7 @@ def one_batch(batch: Buffer) -> Refusal | int:
 
 
 def _batch_size(batch: Buffer, start: int) -> Refusal | int:
-    """The size of the batch at `start`; 0 when none is whole there."""
+    """The size of the batch at `start`, or 0 if it is incomplete."""
     available = len(batch) - start
     if available < LENGTH_FROM:
         return 0

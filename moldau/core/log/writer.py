@@ -1,10 +1,8 @@
 """The writer of one log directory: one write per partition and loop turn.
 
-Lives here: when gathers are written, where (on the loop or on the write worker), and what follows a write
-that failed. Sync rounds are `syncing.py`'s; checkpoints are `points.py`'s.
-
-Order: a log has at most one run on the write worker; what it gathers meanwhile waits for that run, so a
-file always grows in the order of the offsets. On the loop nothing blocks but the page cache.
+It decides when buffered appends are written, whether on the loop or on the write thread, and handles failed writes. A
+log has at most one write on the thread and later appends wait for it, so files grow in offset order. The loop only ever
+blocks on the page cache.
 """
 
 from __future__ import annotations
@@ -36,12 +34,12 @@ logger = logging.getLogger(__name__)
 CallSoon = Callable[[Callable[[], None]], object]
 
 _COMPLAIN_MS = 10_000  # between two warnings about failed writes
-_STALLED = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The disk does not keep up")
+_STALLED = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The disk cannot keep up with writes")
 _FULL = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "The disk is full")
 
 
 class LogWriter:
-    """See the module. All methods run on the loop."""
+    """Writes the logs of one directory. All methods run on the loop."""
 
     def __init__(
         self, files: Files, clock: Clock, config: DirectoryConfig, worker: Worker, call_soon: CallSoon
@@ -54,14 +52,14 @@ class LogWriter:
         self._dirty: list[PartitionLog] = []
         self._scheduled = False
         self._stalled = False
-        self.behind = False  # much waits for the disk: connections should bring less at once
+        self.behind = False  # much is waiting for the disk, so connections should read less
         self._in_flight_bytes = 0
         self._in_flight: dict[PartitionLog, None] = {}
         self._held: list[PartitionLog] = []
         self._holds: dict[PartitionLog, int] = {}
-        self._asked: dict[PartitionLog, Callable[[], None]] = {}  # who waits for the moment between two writes
+        self._asked: dict[PartitionLog, Callable[[], None]] = {}  # callbacks to run between two writes
         self._unsynced_max = config.unsynced_bytes_max
-        self._tight = config.scan_bytes_max // 2  # from here on every write is looked at
+        self._tight = config.scan_bytes_max // 2  # above this, every write checks the scan limit
         self._batch_bytes = config.checkpoint_batch_bytes
         self._complained_ms: int | None = None
         self.offline = False
@@ -76,10 +74,10 @@ class LogWriter:
         self.on_truncate: Callable[[PartitionLog, int], None] = _not_open
         self.on_cut: Callable[[PartitionLog, int], None] = _not_open
         self.on_start_moved: Callable[[PartitionLog, list[Segment]], None] = _not_open
-        self.on_epoch: Callable[[PartitionLog], None] = _forget  # epochs of a page-cache log are to be saved
-        self.on_idle: Callable[[], None] | None = None  # while somebody waits for the end of all writes
+        self.on_epoch: Callable[[PartitionLog], None] = _forget  # saves the leader epochs of a page-cache log
+        self.on_idle: Callable[[], None] | None = None  # set during shutdown
         self.on_disk_failure: Callable[[str], None] = _complain
-        self.on_behind: Callable[[], None] = _nothing  # `behind` has changed
+        self.on_behind: Callable[[], None] = _nothing  # `backpressure` has changed
         self.logs: Callable[[], list[PartitionLog]] = list
         self.newest: Newest | None = None
         self.writes = 0
@@ -87,41 +85,41 @@ class LogWriter:
 
     @property
     def idle(self) -> bool:
-        """Nothing gathered, nothing on the worker."""
+        """Whether nothing is buffered or being written."""
         return not self._dirty and not self._held and not self._in_flight
 
     def touched(self, log: PartitionLog) -> None:
-        """`log` began to gather: it is written at the end of this loop turn."""
+        """Write `log` at the end of this loop turn."""
         self._dirty.append(log)
         if not self._scheduled:
             self._scheduled = True
             self._call_soon(self.flush)
 
     def write_at_once(self, append: Callable[[], None]) -> None:
-        """Write what `append` brings when it returns, not only at the end of this loop turn."""
+        """Call `append` and write its batches immediately instead of at the end of the loop turn."""
         if self._scheduled:
             append()
             return
-        self._scheduled = True  # so that `touched` has nothing to ask for
+        self._scheduled = True  # keeps `mark_dirty` from scheduling a flush
         try:
             append()
         finally:
             self.flush()
 
     def truncate(self, log: PartitionLog, offset: int) -> None:
-        """Cut `log` on the disk and load it again. Blocks. Raises OSError."""
+        """Truncate `log` on the disk and reload it. Blocks. Raises OSError."""
         self.on_truncate(log, offset)
 
     def cut(self, log: PartitionLog, offset: int) -> None:
-        """Cut `log` without blocking the loop for long. Raises OSError."""
+        """Truncate `log` without blocking the loop for long. Raises OSError."""
         self.on_cut(log, offset)
 
     def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
-        """`log` begins later; the files of `gone` are removed on a worker."""
+        """The log start offset advanced; delete the files of `gone` in the background."""
         self.on_start_moved(log, gone)
 
     def lose(self, problem: str) -> None:
-        """The disk cannot be used any more."""
+        """Take the log directory offline."""
         self.on_disk_failure(problem)
 
     def request_sync(self, log: PartitionLog) -> None:
@@ -131,17 +129,14 @@ class LogWriter:
         rounds.start()
 
     def when_free(self, log: PartitionLog, then: Callable[[], None]) -> None:
-        """Call `then` between two writes of `log`: at once, unless one is on the worker."""
+        """Call `then` between two writes of `log`: now, unless a write is in flight."""
         if log.in_flight is None:
             then()
         else:
             self._asked[log] = then
 
     def hold(self, log: PartitionLog) -> None:
-        """Write nothing of `log`, which is between two writes, until `let_go`; it may still be appended to.
-
-        Who holds it a second time lets go a second time.
-        """
+        """Pause the writes of `log` until `unpause`; appends are still buffered. Call it between writes. Calls nest."""
         if log.in_flight is None:
             log.give_up_room()
         self._holds[log] = self._holds.get(log, 0) + 1
@@ -149,7 +144,7 @@ class LogWriter:
         self._in_flight[log] = None
 
     def let_go(self, log: PartitionLog) -> None:
-        """`log` may be written again, by whoever keeps it now: see `resume`."""
+        """Undo one `pause`. The log's current writer must then `resume` it."""
         self._holds[log] -= 1
         if self._holds[log]:
             return
@@ -158,14 +153,15 @@ class LogWriter:
         self._in_flight.pop(log, None)
 
     def resume(self, log: PartitionLog) -> None:
-        """Write what `log` gathered while it was held."""
+        """Write what `log` buffered while it was paused."""
         if log.gathered or log.unmade:
             self.touched(log)
 
     def flush(self) -> None:
-        """Write what was gathered: on the loop up to `inline_write_bytes` in all, the rest on the worker.
+        """Write the buffers: up to `inline_write_bytes` in total on the loop, the rest on the thread.
 
-        A first append and a roll are the worker's too: making a file took 0.3 ms here, a partition's directory 0.6.
+        First appends and rolls also use the thread: creating a file takes about 0.3 ms, and a partition directory 0.6
+        ms.
         """
         self._scheduled = False
         if self.offline:
@@ -175,13 +171,13 @@ class LogWriter:
         room = self._config.inline_write_bytes
         durable = self.durable_rounds
         if durable.running is not None and durable.age_ms() > self._config.slow_sync_ms:
-            room = 0  # a write may have to wait for the sync that goes on
+            room = 0  # a write could block on the running sync
         exposed = self.exposure.cost - self.exposure.vouched + self._in_flight_bytes
         elsewhere: dict[PartitionLog, Run] = {}
         written_logs: list[PartitionLog] = []
         for log in dirty:
             if log.in_flight is not None or log.deleted or log.keeper is not self:
-                continue  # it comes again when that run is done, or to the writer of its new directory
+                continue  # it is marked again after that write, or by its new writer
             if (exposed > self._tight or durable.unsynced_bytes > self._unsynced_max) and self._has_to_wait(
                 log, exposed
             ):
@@ -207,7 +203,7 @@ class LogWriter:
         self._after_writes()
 
     def _write_here(self, log: PartitionLog, size: int) -> bool:
-        """Write the gather of `log` on the loop. False when that failed."""
+        """Write the buffer of `log` on the loop. Returns False on failure."""
         run: Run | None = None
         try:
             batches = log.write_gather()
@@ -225,7 +221,7 @@ class LogWriter:
         return True
 
     def _failed_here(self, log: PartitionLog, run: Run | None, error: OSError) -> bool:
-        """Returns whether it could be written after all."""
+        """Handle a failed write on the loop. Returns True if a retry in the disk reserve succeeded."""
         try:
             if run is None:
                 run = log.take_run()
@@ -246,13 +242,13 @@ class LogWriter:
         return True
 
     def refusal(self, log: PartitionLog) -> Refusal | None:
-        """What appends to `log` are answered while the disk is full or does not keep up."""
+        """The rejection for appends to `log` while the disk is full or too slow."""
         if self._full and log.topic != METADATA_TOPIC:
             return _FULL
         return _STALLED if self._stalled else None
 
     def follow_reserve(self) -> None:
-        """Take nothing but metadata while the reserve is given up: the disk is full."""
+        """Accept only metadata while the disk reserve is released, which means that the disk is full."""
         if self._full == self.reserve.given_up:
             return
         self._full = self.reserve.given_up
@@ -260,11 +256,11 @@ class LogWriter:
             log.refuse_appends(self.refusal(log))
         now = self._clock.monotonic_ms()
         if not self._full:
-            logger.info("%s: there is free space again, records are taken", self.reserve.root)
+            logger.info("%s: there is free space again, records are accepted", self.reserve.root)
         elif self._full_logged_ms is None or now - self._full_logged_ms >= _COMPLAIN_MS:
             self._full_logged_ms = now
             logger.warning(
-                "%s: the disk is full. Records are refused until %d MiB more are free: delete topics, or make room",
+                "%s: the disk is full. Records are rejected until %d MiB more are free: delete topics or other files",
                 self.reserve.root,
                 -(-self.reserve.missing() // MIB),
             )
@@ -285,11 +281,11 @@ class LogWriter:
             return True
         if exposed + log.gathered <= self._config.scan_bytes_max:
             return False
-        self.on_checkpoint_due()  # after a start that scanned so much, nobody else would ask for one
+        self.on_checkpoint_due()  # after a long recovery scan, nothing else would trigger one
         return True
 
     def release_held(self) -> None:
-        """A sync round or a checkpoint ended: what waited for it is written now."""
+        """Write the logs that waited for a sync round or a checkpoint."""
         if self._held:
             held, self._held = self._held, []
             for log in held:
@@ -299,7 +295,7 @@ class LogWriter:
             self._watch_pending()
 
     def go_offline(self) -> None:
-        """The disk failed: nothing is written any more."""
+        """Stop writing after a disk failure."""
         self.offline = True
         self._dirty.clear()
         self._held.clear()
@@ -313,7 +309,7 @@ class LogWriter:
             files += [part.segment.file for part in run.parts if part.segment.file is not None]
             files += [part.segment.room.file for part in run.parts if part.segment.room is not None]
         for file in files:
-            file.retain()  # whatever is closed meanwhile, the worker must not write to a number that means another file
+            file.retain()  # a descriptor closed meanwhile could be reused for another file
         self._worker.submit(partial(_write_all, runs, self.reserve), partial(self._worker_done, runs, files))
 
     def _worker_done(
@@ -331,7 +327,7 @@ class LogWriter:
         if self.offline:
             return
         if errors is None:
-            self.on_disk_failure(f"the write worker broke: {failure!r}")
+            self.on_disk_failure(f"the write thread failed: {failure!r}")
             return
         written_logs: list[PartitionLog] = []
         for (log, run), error in zip(runs.items(), errors, strict=True):
@@ -350,7 +346,7 @@ class LogWriter:
                 if asked is None:
                     written_logs.append(log)
                 else:
-                    _notify([log])  # before it changes
+                    _notify([log])  # before the callback changes it
             elif isinstance(error, OSError):
                 self._failed(log, run, error)
             else:
@@ -364,7 +360,7 @@ class LogWriter:
         self._after_writes()
 
     def _written(self, log: PartitionLog, size: int, batches: int) -> None:
-        """`size` more bytes of `log` are in its files."""
+        """Account for `size` written bytes, and request a sync or checkpoint if one is due."""
         exposure = self.exposure
         exposure.written += size
         exposure.cost += size + batches * self._batch_bytes
@@ -401,10 +397,10 @@ class LogWriter:
             log.listener.on_failed(ErrorCode.KAFKA_STORAGE_ERROR)
 
     def _watch_pending(self) -> None:
-        """Bound what waits to be written: beyond it every append is refused, until half of it is through.
+        """Limit the unwritten bytes: above the limit, reject appends until half of them are written.
 
-        From a quarter of it on, until an eighth is left, we are `behind`. A refusal is the last resort: what a client
-        sends again comes after what it sent since, unless it is idempotent.
+        Backpressure starts at a quarter of the limit and ends at an eighth. Rejection is the last resort, because
+        retries reorder the records of a producer that is not idempotent.
         """
         waiting = self._in_flight_bytes
         if waiting or self._held:
@@ -417,27 +413,27 @@ class LogWriter:
         stalled = waiting > bound // (2 if self._stalled else 1)
         if stalled != self._stalled:
             self._stalled = stalled
-            logger.warning("appends are %s", "refused: too much waits for the disk" if stalled else "taken again")
+            logger.warning("appends are %s", "rejected: the disk is too slow" if stalled else "accepted again")
             for log in self.logs():
                 log.refuse_appends(self.refusal(log))
 
 
 def _notify(written: list[PartitionLog]) -> None:
-    """Producers get their answers when all of a turn is written: one after the other, they wake a client up once."""
+    """Notify only after all of a turn's writes, so that consecutive responses wake a client once."""
     for log in written:
         if log.listener is not None:
             log.listener.on_written()
 
 
 def write_in_reserve(files: Files, run: Run, error: OSError, reserve: Reserve) -> None:
-    """Write `run` again, whose write ended in `error`, in the room that was kept for it. Raises OSError, CutFailed."""
+    """Retry a write that failed on a full disk, after releasing the reserve. Raises OSError, WriteRollbackFailed."""
     if error.errno not in DISK_FULL or not reserve.give_up():
         raise error
     write_run(files, run)
 
 
 def _write_all(runs: dict[PartitionLog, Run], reserve: Reserve) -> list[Exception | None]:
-    """On the worker: every run is tried, whatever became of the others."""
+    """Try every write, even if others fail. Runs on the thread."""
     errors: list[Exception | None] = []
     for log, run in runs.items():
         try:
@@ -459,11 +455,11 @@ def _not_open(log: PartitionLog, _: object) -> None:
 
 
 def _forget(log: PartitionLog) -> None:
-    """Nobody keeps its files."""
+    """The default callback."""
 
 
 def _nothing() -> None:
-    """Nobody waits."""
+    """The default callback."""
 
 
 def _complain(problem: str) -> None:

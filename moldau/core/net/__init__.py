@@ -1,1 +1,1 @@
-"""Listeners and receive buffers: bytes in, whole frames out. Knows no message."""
+"""Networking: receive buffers, send queues, TLS, and the client for requests to other nodes."""

@@ -1,8 +1,7 @@
-"""One connection to another node, as its client: requests go out as they come, answers come back in their order.
+"""One client connection to another node: framing, version negotiation and deadlines.
 
-Lives here: frames, versions, deadlines. Never here: when to connect and how to log in (`node_links.py`).
-
-A response is read into memory of its own, so that records in it stay valid for whoever keeps them.
+Requests are pipelined and responses arrive in order. Each response has its own memory, so the records in it stay valid.
+`NetworkClient` decides when to connect and how to log in.
 """
 
 from __future__ import annotations
@@ -29,13 +28,13 @@ from moldau.core.protocol.schema import schema_of
 
 log = logging.getLogger("moldau.links")
 
-SHARED_BYTES = 64 * KIB  # responses up to this size are cut out of one buffer
+SHARED_BYTES = 64 * KIB  # responses up to this size are read into one shared buffer
 RESPONSE_MAX = 256 * MIB
 _SIZE = struct.Struct(">i")
 
 
 class _Spoken(NamedTuple):
-    """An API in one version."""
+    """An API with its negotiated version and codecs."""
 
     api: Api
     version: int
@@ -46,7 +45,7 @@ class _Spoken(NamedTuple):
 
 
 class _Awaited(NamedTuple):
-    """A request whose response is to come; `deadline` by the loop's clock."""
+    """A request that awaits its response. `deadline` is in loop time."""
 
     correlation_id: int
     spoken: _Spoken
@@ -63,7 +62,7 @@ def _spoken_in(key: int, version: int) -> _Spoken:
 
 
 class Channel(asyncio.BufferedProtocol):
-    """The protocol object of one connection. Once `closed` it stays so."""
+    """The asyncio protocol of one connection. It cannot be reopened."""
 
     __slots__ = (
         "_awaited",
@@ -86,14 +85,14 @@ class Channel(asyncio.BufferedProtocol):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, on_closed: Callable[[], None]) -> None:
         self.closed = False
-        self.versions: Mapping[int, tuple[int, int]] = {}  # what the other node serves, by API key
-        self._spoken: dict[type[Any], _Spoken] = {}  # by request: the newest version that both sides speak
+        self.versions: Mapping[int, tuple[int, int]] = {}  # the other node's version ranges, by API key
+        self._spoken: dict[type[Any], _Spoken] = {}  # by request type: the highest common version
         self._loop = loop
         self._client_id = client_id
         self._on_closed = on_closed
         self._transport: asyncio.Transport | None = None
         self._correlation_id = 0
-        self._descriptor = -1  # of the socket, where requests may go past the transport
+        self._descriptor = -1  # the socket's descriptor, if writes may bypass the transport
         self._awaited: deque[_Awaited] = deque()
         self._buffer = bytearray(SHARED_BYTES)
         self._view = memoryview(self._buffer)
@@ -107,7 +106,7 @@ class Channel(asyncio.BufferedProtocol):
         return not self._awaited
 
     def send(self, request: Any, then: Callable[[Outcome], None], deadline: float) -> None:
-        """Send in the newest version that both sides speak."""
+        """Send with the highest version that both sides support."""
         kind = type(request)
         spoken = self._spoken.get(kind)
         if spoken is None:
@@ -122,7 +121,6 @@ class Channel(asyncio.BufferedProtocol):
         self._send(request, spoken, then, deadline)
 
     def send_version(self, request: Any, version: int, then: Callable[[Outcome], None], deadline: float) -> None:
-        """Send in a given version."""
         self._send(request, _spoken_in(schema_of(type(request)).key, version), then, deadline)
 
     def _send(self, request: Any, spoken: _Spoken, then: Callable[[Outcome], None], deadline: float) -> None:
@@ -134,7 +132,7 @@ class Channel(asyncio.BufferedProtocol):
         try:
             body = spoken.encode(request)
         except CannotEncode as error:
-            log.warning("%s cannot be sent in version %d, the newest of the other node: %s", api.name, version, error)
+            log.warning("%s does not fit version %d, the highest of the other node: %s", api.name, version, error)
             self._loop.call_soon(then, LinkFailure.UNSUPPORTED)
             return
         correlation_id = self._correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
@@ -145,7 +143,7 @@ class Channel(asyncio.BufferedProtocol):
             self._watch_until(deadline)
 
     def _write(self, transport: asyncio.Transport, frame: bytes) -> None:
-        """Have it leave now: uvloop's transport would send it at the end of the turn."""
+        """Write now: uvloop's transport would wait until the end of the loop turn."""
         if self._descriptor >= 0 and not transport.get_write_buffer_size():
             try:
                 sent = os.write(self._descriptor, frame)
@@ -157,7 +155,7 @@ class Channel(asyncio.BufferedProtocol):
         transport.write(frame)
 
     def close(self, why: LinkFailure = LinkFailure.LOST) -> None:
-        """End the connection. Requests without a response hear `why`."""
+        """Close the connection. Requests in flight fail with `why`."""
         if self.closed:
             return
         self.closed = True
@@ -179,7 +177,7 @@ class Channel(asyncio.BufferedProtocol):
         self._watch = self._loop.call_at(deadline, self._check_deadlines)
 
     def _check_deadlines(self) -> None:
-        """A late response ends the connection, as in Kafka: the path may be dead while the socket still looks well."""
+        """Close the connection if a response is late, as Kafka does: a socket on a dead route looks healthy."""
         self._watch = None
         if not self._awaited:
             return
@@ -193,10 +191,10 @@ class Channel(asyncio.BufferedProtocol):
             self._loop.call_soon(each.then, LinkFailure.TIMED_OUT)
         self.close()
 
-    # -- the transport's calls
+    # -- transport callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by its class
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's is not a subclass
         socket = transport.get_extra_info("socket")
         if socket is not None and transport.get_extra_info("sslcontext") is None:
             self._descriptor = socket.fileno()
@@ -218,12 +216,12 @@ class Channel(asyncio.BufferedProtocol):
             self._receive(frame)
 
     def _cut(self) -> None:
-        """Take whole responses out of the buffer; the rest moves to its beginning, or to a buffer of its own."""
+        """Dispatch the complete responses in the buffer. The rest moves to its start, or to a dedicated buffer."""
         start, end = 0, self._filled
         while end - start >= _SIZE.size and not self.closed:
             (size,) = _SIZE.unpack_from(self._buffer, start)
             if not 0 < size <= RESPONSE_MAX or not self._awaited:
-                log.warning("closing a connection: what the other node sends is no response")
+                log.warning("closing a connection: the other node sent data that is not a response")
                 self.close()
                 return
             body = start + _SIZE.size
@@ -242,7 +240,7 @@ class Channel(asyncio.BufferedProtocol):
         self._filled = end - start
 
     def _receive(self, frame: bytes | bytearray) -> None:
-        if not self._awaited:  # closed by whom the response before was for
+        if not self._awaited:  # the previous response's callback closed the connection
             return
         correlation_id, spoken, then, _ = self._awaited.popleft()
         try:

@@ -1,7 +1,6 @@
-"""What a node says to other nodes, and how: addresses, failures, and the seam that carries requests.
+"""The interface for requests to other nodes: addresses, failures and reconnect backoff.
 
-A request is a declared message (`moldau/core/protocol/messages`). Whoever sends one knows neither sockets nor versions.
-What never lives here: what the requests mean.
+A request is a declared protocol message. Senders deal with neither sockets nor versions.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ RECONNECT_MOST_MS = 500
 
 
 class Address(NamedTuple):
-    """Where another node listens. The listener's name says how to log in there (TLS, SASL)."""
+    """Where another node listens. The listener name selects the TLS and SASL settings."""
 
     host: str
     port: int
@@ -23,7 +22,7 @@ class Address(NamedTuple):
 
 
 class LinkFailure(Enum):
-    """Why there is no answer. Only REFUSED is evidence that no process listens there."""
+    """Why a request got no response. Only REFUSED proves that no process listens there."""
 
     REFUSED = "connection refused"
     LOST = "connection lost"
@@ -36,30 +35,28 @@ Outcome: TypeAlias = Any | LinkFailure
 
 
 class Links(Protocol):
-    """Connections to other nodes, opened when a request needs one."""
+    """Sends requests to other nodes, connecting on demand."""
 
     def send(
         self, to: Address, request: Any, then: Callable[[Outcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
-        """Send a declared request. Never blocks, and never calls `then` within this call.
+        """Send a request. Never blocks, and never calls `then` before returning.
 
-        Requests of one purpose share a connection and are answered in order: who lets a request wait at the other node
-        (a Fetch) names a purpose of its own.
-
-        `then` is called exactly once, on the loop, with the decoded response or a LinkFailure. After TIMED_OUT and LOST
-        the other node may have carried out the request, or may do so later.
+        Requests with the same purpose share a connection and complete in order, so a long poll (Fetch) needs its own
+        purpose. `then` is called exactly once, on the loop, with the decoded response or a RequestFailure. After
+        TIMED_OUT or LOST the other node may have executed the request, or may still do so.
         """
 
 
 class ControllerChannel(Protocol):
-    """The way to the active controller, wherever it is: in this process or on another node."""
+    """Sends requests to the active controller, in this process or on another node."""
 
     def ask(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
-        """Like `Links.send`. A controller that lost its office is followed to the next one until the time is up."""
+        """Like `NodeClient.send`, but follows controller failovers until the timeout."""
 
 
 class Backoff:
-    """When an address may be tried again: each failure in a row doubles the wait, up to a limit."""
+    """Reconnect backoff: each consecutive failure doubles the wait, up to a limit."""
 
     __slots__ = ("_wait_ms", "ready_at_ms")
 

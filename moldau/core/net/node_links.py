@@ -1,9 +1,6 @@
-"""`Links` over sockets: opens connections when a request needs one, logs in, and waits after failures.
+"""The socket implementation of `NodeClient`: connects on demand, authenticates, and backs off after failures.
 
-    request -> a link (one an address and purpose) -> open? send : keep until it is open, or until its time is up
-
-Never here: frames and versions (`channel.py`), what a SASL client says (`moldau/security/sasl_client.py`), and from
-which settings a login comes.
+There is one connection per address and purpose. Requests queue until it is open or their timeout expires.
 """
 
 from __future__ import annotations
@@ -31,14 +28,14 @@ log = logging.getLogger("moldau.links")
 
 CONNECT_TIMEOUT_S = 10
 NONCE_BYTES = 24
-IDLE_MS = 600_000  # a link that nobody used for so long is dropped, at twice that at the latest
-RENEW_AT = 0.85  # of a SASL session's lifetime a new connection takes over
+IDLE_MS = 600_000  # an unused connection is closed after once to twice this time
+RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
 
 
 class Login(NamedTuple):
-    """How to log in at a listener. `tls` makes a context for each connection, so that renewed files count.
+    """TLS and SASL settings for a listener. An empty `mechanism` means no SASL.
 
-    Without a mechanism there is no SASL.
+    `tls` creates a context per connection, so that renewed certificates take effect.
     """
 
     tls: Callable[[], ssl.SSLContext] | None = None
@@ -67,17 +64,17 @@ class _Failed(Exception):
 
 
 class _Reach:
-    """What is known of an address, whatever the purpose."""
+    """The connection state of an address, shared by all purposes."""
 
     __slots__ = ("backoff", "failure")
 
     def __init__(self) -> None:
         self.backoff = Backoff()
-        self.failure: LinkFailure | None = None  # of the last attempt, for the log: a change is worth a line
+        self.failure: LinkFailure | None = None  # of the last attempt; only changes are logged
 
 
 class _Link:
-    """The connection to one address for one purpose: none, one being opened, or an open one."""
+    """The connection to one address for one purpose: absent, connecting or open."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, to: Address, login: Login, client_id: str, reach: _Reach
@@ -93,7 +90,7 @@ class _Link:
         self._expiry: asyncio.Handle | None = None
         self._expiry_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
         self._renew_at = 0.0
-        self.used = True  # since `NodeLinks.tick` looked last
+        self.used = True  # since the last idle check
 
     def send(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
         self.used = True
@@ -113,7 +110,7 @@ class _Link:
 
     @property
     def idle(self) -> bool:
-        """Whether nobody waits for anything."""
+        """Whether no request is queued or in flight."""
         return not self._unsent and self._opening is None and (self._channel is None or self._channel.idle)
 
     def close(self) -> None:
@@ -143,7 +140,7 @@ class _Link:
         if self._unsent:
             self._expire_at(min(each.deadline for each in self._unsent))
         elif self._opening is not None:
-            self._opening.cancel()  # nobody waits for it, and it has led nowhere yet
+            self._opening.cancel()  # no request needs the connection any more
             self._opening = None
             self._reach.backoff.failed(_ms(now))
 
@@ -164,7 +161,7 @@ class _Link:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 channel = await self._connected()
-        except (_Failed, TimeoutError, OSError, ValueError) as error:  # ValueError: a host's name that cannot be one
+        except (_Failed, TimeoutError, OSError, ValueError) as error:  # ValueError: an invalid host name
             why = error.why if isinstance(error, _Failed) else LinkFailure.LOST
             self._opening = None
             self._reach.backoff.failed(_ms(self._loop.time()))
@@ -188,7 +185,7 @@ class _Link:
             channel.send(*each)
 
     async def _connected(self) -> Channel:
-        """A connection that is logged in and knows the other node's versions. Raises _Failed, OSError."""
+        """Connect, authenticate and fetch the other node's API versions. Raises _ConnectFailed, OSError."""
         channel = await self._connect()
         try:
             if self._login.mechanism:
@@ -201,10 +198,10 @@ class _Link:
         return channel
 
     async def _connect(self) -> Channel:
-        """The first of the host's addresses that answers. Raises _Failed: REFUSED only when all of them refuse."""
+        """Try each address of the host. Raises _ConnectFailed, with REFUSED only if all of them refuse."""
         try:
             context = self._login.tls() if self._login.tls is not None else None
-        except ConfigError as error:  # its files are just being replaced, for one
+        except ConfigError as error:  # for example, the certificate files are being replaced
             raise _Failed(LinkFailure.LOGIN, str(error)) from None
         refused, problem = True, ""
         for host in await self._addresses():
@@ -257,7 +254,7 @@ class _Link:
                 raise _Failed(LinkFailure.LOGIN, str(error)) from None
 
     async def _exchange(self, channel: Channel, request: Any, version: int) -> Any:
-        """One request of the login. Raises _Failed."""
+        """Send one request of the connection setup. Raises _ConnectFailed."""
         answer: asyncio.Future[Outcome] = self._loop.create_future()
 
         def heard(outcome: Outcome) -> None:
@@ -267,7 +264,7 @@ class _Link:
         channel.send_version(request, version, heard, self._loop.time() + CONNECT_TIMEOUT_S)
         outcome = await answer
         if isinstance(outcome, LinkFailure):
-            raise _Failed(outcome, "the other node closed the connection while we logged in")
+            raise _Failed(outcome, "the other node closed the connection during the login")
         return outcome
 
     def _lost(self) -> None:
@@ -276,7 +273,7 @@ class _Link:
 
 
 class NodeLinks:
-    """See `Links`. `login_of` says how to log in at a listener, by its name."""
+    """Implements `NodeClient`. `login_of` returns the security settings for a listener name."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, login_of: Callable[[str], Login]) -> None:
         self._loop = loop
@@ -288,7 +285,7 @@ class NodeLinks:
         self._closed = False
 
     def tick(self, now_ms: int) -> None:
-        """Drop links that are no longer used: their nodes have gone, or have other addresses by now."""
+        """Close unused connections: their nodes are gone or have new addresses."""
         if self._looked_ms is not None and now_ms - self._looked_ms < IDLE_MS:
             return
         self._looked_ms = now_ms
@@ -314,7 +311,7 @@ class NodeLinks:
         link.send(request, then, timeout_ms)
 
     def close(self) -> None:
-        """End all connections; requests under way hear LOST, and so does whoever sends one later."""
+        """Close all connections. Requests in flight and later ones fail with LOST."""
         self._closed = True
         for link in self._links.values():
             link.close()

@@ -1,11 +1,11 @@
-"""One connection's way out: answers straight to its socket, slices of files straight from the page cache.
+"""The send queue of one connection: responses go straight to the socket, file slices straight from the page cache.
 
-Writes go to the socket's descriptor, not through the transport: uvloop has no `sendfile`, and two queues to one
-socket have no order. What the kernel does not take at once waits here; the loop then tells when the socket is
-writable, by way of a duplicate descriptor (it allows no second watcher on a transport's own).
+Writes bypass the transport, because uvloop has no `sendfile` and two queues on one socket would lose their order. What
+the kernel does not accept is queued until the socket is writable. The loop watches a duplicate descriptor for that,
+since it allows no second watcher on a transport's own.
 
-Slices are counted references: each is released once sent, or when the connection is lost. Long slices go by
-`sendfile`; cold ones are read on the pool for lagging readers first, so that the loop never waits for the disk.
+Slices are reference-counted and released once sent or when the connection is lost. Long ones use `sendfile`. Uncached
+ones are first read on the cold-read pool, so that the loop never waits for the disk.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from moldau.core.net.receive import Budget
 
 COPY_MAX = 64 * KIB
 SEND_AT_ONCE = 4 * MIB
-# Pages leave the cache as they came, in long stretches. A shorter one that slips through costs one read of the disk.
+# Pages are evicted in long runs. A shorter gap that the probe misses costs one disk read.
 PROBE_STEP = 512 * KIB
 NOWAIT = getattr(os, "RWF_NOWAIT", 0)
 _MORE = getattr(socket, "MSG_MORE", 0)
 
 
 class Slice(Protocol):
-    """A piece of a file: what `core.log` hands out (`FileSlice`)."""
+    """A range of a file, such as the log's `FileSlice`."""
 
     @property
     def handle(self) -> int: ...
@@ -47,7 +47,7 @@ class Slice(Protocol):
     def release(self) -> None: ...
 
     @property
-    def unproven(self) -> object: ...  # not None: it must not be sent before `prove`
+    def unproven(self) -> object: ...  # if not None, `verify` must run before sending
 
     def prove(self) -> None: ...
 
@@ -58,10 +58,7 @@ Chunk = bytes | Slice
 
 
 class Outbox:
-    """Sends chunks in order.
-
-    `on_drained` is called when everything that waited has gone, `on_broken` when the peer is gone.
-    """
+    """Sends chunks in order. Calls `on_drained` when the queue has emptied and `on_broken` when the peer is gone."""
 
     __slots__ = (
         "_budget",
@@ -90,11 +87,11 @@ class Outbox:
         self._loop = loop
         self._descriptor = descriptor
         self._cold = cold_reads
-        self._budget = budget  # counts what waits here, of all connections
+        self._budget = budget  # queued bytes of all connections
         self._on_drained = on_drained
         self._on_broken = on_broken
-        self.waiting: deque[Chunk] = deque()  # what was not taken yet; for others to look at only
-        self._sent = 0  # bytes of the first waiting chunk that are out
+        self.waiting: deque[Chunk] = deque()  # unsent chunks; read-only for callers
+        self._sent = 0  # bytes of the first chunk that are already sent
         self._waits_for = ""  # "", "socket", "disk" or "closed"
         self._warm_until = 0  # how far the first waiting slice is known to be in the page cache
         self._duplicate: socket.socket | None = None  # for the loop to watch, and for `send` with flags
@@ -102,11 +99,11 @@ class Outbox:
 
     @property
     def progress(self) -> tuple[int, int]:
-        """Changes as the peer takes what waits."""
+        """A value that changes whenever the peer reads queued data."""
         return len(self.waiting), self._sent
 
     def write(self, data: bytes) -> None:
-        """Send `data` behind whatever waits."""
+        """Send `data` after everything that is queued."""
         if self._waits_for == "closed":
             return
         if not self.waiting:
@@ -127,7 +124,7 @@ class Outbox:
             self._watch()
 
     def write_chunks(self, chunks: list[Chunk]) -> None:
-        """Send an answer that holds slices of files."""
+        """Send a response that contains file slices."""
         if self._waits_for == "closed":
             release(chunks)
             return
@@ -144,7 +141,7 @@ class Outbox:
             self._send_waiting()
 
     def close(self) -> None:
-        """The connection is gone: let go of every slice, write no more."""
+        """Release all slices and stop writing."""
         self._unwatch()
         self._waits_for = "closed"
         release(self.waiting)
@@ -157,7 +154,7 @@ class Outbox:
             self._duplicate = None
 
     def _send_waiting(self) -> None:
-        """Send from the front until done or until something must be waited for."""
+        """Send queued chunks until the queue is empty or sending would block."""
         try:
             while self.waiting:
                 if not self._send_first(self.waiting[0]):
@@ -172,10 +169,10 @@ class Outbox:
         self._on_drained()
 
     def _send_first(self, chunk: Chunk) -> bool:
-        """Send some of the first chunk. False: it waits for the disk."""
+        """Send part of the first chunk. Returns False if it must be read from the disk first."""
         left = len(chunk) - self._sent
         if isinstance(chunk, bytes):
-            # What follows goes with it: else a reader wakes up for a header alone.
+            # MSG_MORE keeps the peer from waking up for a header alone.
             sent = self._watchable_socket().send(memoryview(chunk)[self._sent :], _MORE if len(self.waiting) > 1 else 0)
         else:
             position = chunk.position + self._sent
@@ -187,7 +184,7 @@ class Outbox:
             left_warm = self._warm_until - position
             sent = os.sendfile(self._descriptor, chunk.handle, position, min(left, left_warm))
             if sent == 0:
-                raise OSError("a slice reaches past the end of its file")
+                raise OSError("a slice extends past the end of its file")
         if sent < left:
             self._sent += sent
             return True
@@ -205,14 +202,14 @@ class Outbox:
             return
         try:
             duplicate = self._watchable_socket()
-        except OSError:  # the process has no descriptor left: better one connection less than a broken loop
+        except OSError:  # out of descriptors: drop this connection rather than break the loop
             self._fail()
             return
         self._waits_for = "socket"
         self._loop.add_writer(duplicate.fileno(), self._send_waiting)
 
     def _watchable_socket(self) -> socket.socket:
-        """A socket object of our own over the connection: the transport owns the first. Raises OSError."""
+        """A duplicate of the connection's socket; the transport owns the original. Raises OSError."""
         if self._duplicate is None:
             self._duplicate = socket.socket(fileno=os.dup(self._descriptor))
         return self._duplicate
@@ -227,7 +224,7 @@ class Outbox:
         self._on_broken()
 
     def _read_cold(self, chunk: Slice, position: int) -> None:
-        """Have a cold stretch read by the pool for lagging readers; the slice stays referenced meanwhile."""
+        """Load an uncached range on the cold-read pool, holding a reference to the slice meanwhile."""
         self._unwatch()
         self._waits_for = "disk"
         chunk.retain()
@@ -260,7 +257,7 @@ class Outbox:
 
 
 def is_warm(chunk: Slice, position: int) -> bool:
-    """Whether the next stretch can be read without waiting for the disk, probed a byte here and there."""
+    """Whether the next range is in the page cache, judged by probing single bytes."""
     if not NOWAIT:
         return True
     end = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
@@ -277,9 +274,9 @@ def is_warm(chunk: Slice, position: int) -> bool:
 
 
 def _copy_short(chunks: list[Chunk]) -> list[Chunk]:
-    """Neighbouring bytes and short warm slices become one piece: one write instead of several calls.
+    """Merge adjacent bytes and short cached slices, to save system calls.
 
-    A slice that cannot be read stays one: sending it finds out why.
+    An unreadable slice stays a slice, so that sending it reports the error.
     """
     merged: list[Chunk] = []
     run: list[bytes | bytearray] = []
@@ -300,7 +297,7 @@ def _copy_short(chunks: list[Chunk]) -> list[Chunk]:
 
 
 def _read_warm(chunk: Slice) -> bytes | bytearray | None:
-    """The whole slice, or None if it is cold, or cannot be read."""
+    """The whole slice, or None if it is uncached or unreadable."""
     data = bytearray(len(chunk))
     try:
         got = os.preadv(chunk.handle, [data], chunk.position, NOWAIT)
@@ -321,7 +318,7 @@ def _read_blocking(chunk: Slice) -> bytes | None:
 
 
 def release(chunks: Iterable[Chunk]) -> None:
-    """Let go of the slices among `chunks`."""
+    """Release the slices among `chunks`."""
     for chunk in chunks:
         if not isinstance(chunk, bytes):
             chunk.release()

@@ -1,14 +1,11 @@
-"""From received bytes to whole frames, for every connection of one loop.
+"""Receive buffers and their memory budget, shared by all connections of one loop.
 
-All connections share one receive buffer: whole frames are handed on as views of it, valid only during
-the call. The rest of a connection's unfinished frame moves into a buffer of its own, which grows as bytes
-arrive, never by the length the frame declares. Own buffers are counted against one budget (`Budget`).
+A frame is an int32 size followed by that many bytes. Complete frames are passed on as views of one shared buffer, valid
+only during the call. A partial frame moves to its own buffer, which grows as bytes arrive, never by the declared size,
+and counts against a `MemoryBudget`.
 
-Bytes that came are counted whether or not the budget has them; past it every connection gets small pieces only,
-and no buffer grows. One frame at a time may use a part of the budget that is kept back for it, so that frames
-which hold all the rest and wait for each other cannot stand still.
-
-A frame is an int32 size and that many bytes (KIP-482 changed the headers inside, not this).
+Received bytes are always charged. Once the budget is exceeded, connections read only small amounts and no buffer grows.
+Part of the budget is reserved for one frame at a time, so that partial frames cannot deadlock each other.
 """
 
 from __future__ import annotations
@@ -22,18 +19,18 @@ from moldau.core.base.options import KIB, MIB
 
 SIZE = struct.Struct(">i")
 SHARED_BYTES = 256 * KIB
-SCARCE_BYTES = 4 * KIB  # what a connection may send at once while the budget is used up
+SCARCE_BYTES = 4 * KIB  # read size while the budget is exceeded
 POOLED_BYTES = MIB + 16 * KIB  # one librdkafka batch of its default size, with the request around it
 POOLED_MAX = 8
 FIRST_BYTES = 4 * KIB
-FAIR_BYTES = 256 * KIB  # what must come of a frame in one stall timeout, once others wait for the room it holds
+FAIR_BYTES = 256 * KIB  # minimum progress of a frame per stall timeout while others wait for memory
 GROWTH = 4
 
 Retry = Callable[[], bool]
 
 
 class Budget:
-    """A bounded number of bytes that many share. Who does not get its bytes waits in line."""
+    """A shared limit on bytes, with a FIFO queue of waiters."""
 
     __slots__ = ("_line", "limit", "on_exceeded", "used")
 
@@ -49,33 +46,32 @@ class Budget:
 
     @property
     def contended(self) -> bool:
-        """Somebody waits for bytes."""
+        """Whether anyone waits for memory."""
         return bool(self._line)
 
     def charge(self, size: int) -> None:
-        """Count bytes that are here already; `on_exceeded` hears of it when they are too many."""
+        """Count bytes that are already allocated, and call `on_exceeded` if they exceed the limit."""
         self.used += size
         if self.used > self.limit and self.on_exceeded is not None:
             self.on_exceeded()
 
     def give_back(self, size: int) -> None:
-        """Return bytes, and let those who wait try again, in their order."""
+        """Release bytes and retry the waiters in order."""
         self.used -= size
         line = self._line
         while line and line[0]():
             line.popleft()
 
     def wait(self, retry: Retry) -> None:
-        """Have `retry` called when bytes come back, until it says that it has what it needs."""
+        """Call `retry` whenever bytes are released, until it returns True."""
         self._line.append(retry)
 
     def stop_waiting(self, retry: Retry) -> None:
-        """Wait no more."""
         self._line.remove(retry)
 
 
 class ReceivePool:
-    """The shared buffer, the budget for unfinished frames, and a few large buffers kept for the next batch."""
+    """The shared buffer, the budget for partial frames, and a pool of large buffers."""
 
     __slots__ = ("_common", "_first", "_free", "_scarce", "budget", "frame_max", "room", "shared", "shared_view")
 
@@ -84,29 +80,29 @@ class ReceivePool:
         self.frame_max = frame_max
         self.shared = bytearray(shared_bytes)
         self.shared_view = memoryview(self.shared)
-        self.room = self.shared_view  # what the next connection may fill of it
+        self.room = self.shared_view  # the part that the next read may fill
         self._scarce = self.shared_view[:SCARCE_BYTES]
         self._free: list[bytearray] = []
         self._common = budget.limit - min(frame_max, budget.limit // 2)
-        self._first: object = None  # whose frame may use the rest
+        self._first: object = None  # the frame that may use the reserved part
 
     def acquire(self, capacity: int) -> bytearray:
-        """A buffer of at least `capacity` bytes; its content means nothing."""
+        """A buffer of at least `capacity` bytes, with undefined content."""
         if FIRST_BYTES < capacity <= POOLED_BYTES and self._free:
             return self._free.pop()
         return bytearray(capacity)
 
     def release(self, buffer: bytearray) -> None:
-        """Give a buffer back; one of the common large size is kept for the next batch."""
+        """Return a buffer. Those of the standard large size are pooled."""
         if len(buffer) == POOLED_BYTES and len(self._free) < POOLED_MAX:
             self._free.append(buffer)
 
     def affords(self, size: int) -> bool:
-        """Whether everybody may take so many bytes more."""
+        """Whether `size` more bytes fit into the unreserved part of the budget."""
         return self.budget.used + size <= self._common
 
     def take(self, size: int, who: object) -> bool:
-        """Take bytes of the budget for the frame `who`, or say no."""
+        """Try to take `size` bytes of the budget for the frame `who`."""
         if not self.affords(size):
             if self._first is not None and self._first is not who:
                 return False
@@ -115,13 +111,12 @@ class ReceivePool:
         return True
 
     def charge(self, size: int) -> None:
-        """Count bytes that came."""
         self.budget.charge(size)
         if self.budget.exceeded:
             self.room = self._scarce
 
     def give_back(self, size: int, who: object = None) -> None:
-        """`who` needs its bytes no more."""
+        """Release `size` bytes, and the reserved part if the frame `who` holds it."""
         if who is not None and self._first is who:
             self._first = None
         self.budget.give_back(size)
@@ -130,7 +125,7 @@ class ReceivePool:
 
 
 class Unfinished:
-    """One frame whose bytes are still coming. `view` is what the socket may fill next."""
+    """A frame that is only partly received."""
 
     __slots__ = ("_buffer", "_charged", "_needed", "_pool", "_seen", "_seen_ms", "filled")
 
@@ -138,7 +133,7 @@ class Unfinished:
         self._pool = pool
         self.filled = len(start)
         self._needed = SIZE.size
-        self._seen = -1  # how far it was at `_seen_ms`
+        self._seen = -1  # bytes received at `_seen_ms`
         self._seen_ms = 0
         capacity = FIRST_BYTES
         if self.filled > capacity:
@@ -157,16 +152,16 @@ class Unfinished:
 
     @property
     def missing(self) -> int:
-        """How many bytes of it are still to come, as far as is known."""
+        """Bytes still to be received, as far as known."""
         return self._needed - self.filled
 
     @property
     def frame(self) -> memoryview:
-        """The whole frame behind its size, once complete."""
+        """The complete frame without its size prefix."""
         return memoryview(self._buffer)[SIZE.size : self._needed]
 
     def reserve(self) -> bool:
-        """Make sure there is room for more bytes. False: the budget is used up, wait for it."""
+        """Grow the buffer if it is full. Returns False if the caller must wait for the budget."""
         capacity = len(self._buffer)
         if self.filled < capacity or self.filled >= self._needed:
             return True
@@ -185,7 +180,7 @@ class Unfinished:
         return True
 
     def view(self) -> memoryview:
-        """Where the next bytes go; at most to the end of this frame."""
+        """The buffer for the next read, at most up to the end of this frame."""
         return memoryview(self._buffer)[self.filled : min(self._needed, len(self._buffer))]
 
     def received(self, size: int) -> None:
@@ -194,7 +189,7 @@ class Unfinished:
         self._learn_size()
 
     def too_slow(self, now_ms: int, within_ms: int) -> bool:
-        """Whether others wait for room, and less than a fair pace came `within_ms`. To be asked now and then."""
+        """Whether others wait for memory and too few bytes arrived in `within_ms`. Call it periodically."""
         if self._seen < 0 or not self._pool.budget.contended:
             self._seen, self._seen_ms = self.filled, now_ms
         elif now_ms - self._seen_ms > within_ms:
@@ -217,7 +212,7 @@ class Unfinished:
 
 
 def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
-    """The size a frame declares. Raises CorruptData when no frame can have it."""
+    """The declared size of a frame. Raises CorruptData if it is out of range."""
     size: int = SIZE.unpack_from(buffer, at)[0]
     if not 0 < size <= frame_max:
         raise impossible_size(size, frame_max)
@@ -225,5 +220,4 @@ def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
 
 
 def impossible_size(size: int, frame_max: int) -> CorruptData:
-    """The error for a declared size that no frame can have."""
     return CorruptData(f"a frame of {size} bytes; allowed are 1 to {frame_max}")

@@ -1,7 +1,7 @@
-"""The way out of a connection under TLS: answers and slices of files are gathered into pieces and encrypted.
+"""The send queue of a TLS connection: responses and file slices are copied into pieces and encrypted.
 
-A piece holds what follows each other, whatever it is made of, so that records are full and a header travels with its
-batch. What the socket does not take of a piece waits encrypted; the next one is made once it is gone.
+A piece spans consecutive chunks, so that TLS records are full and a header is sent with its batch. The next piece is
+encrypted only after the socket has accepted the previous one.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from moldau.core.base.workers import Worker
 from moldau.core.net.outbox import NOWAIT, Chunk, Outbox, Slice, release
 from moldau.core.net.receive import Budget
 
-PORTION_BYTES = 32 * KIB  # what OpenSSL is given at once
+PORTION_BYTES = 32 * KIB  # the most that is passed to OpenSSL in one call
 PIECE_BYTES = 4 * PORTION_BYTES
-TURN_BYTES = MIB  # what one connection may have encrypted before others have their turn
+TURN_BYTES = MIB  # the most that one connection encrypts per loop turn
 
 
 class Scratch:
-    """Buffers that all connections of a loop share: their content outlives no call."""
+    """Scratch buffers shared by all connections of a loop. Their content is valid only within one call."""
 
     __slots__ = ("piece", "received")
 
@@ -33,7 +33,7 @@ class Scratch:
 
 
 class Encryptor(Protocol):
-    """What encrypts (`tls.SecureTransport`)."""
+    """The part of `TlsTransport` that the send queue uses."""
 
     scratch: Scratch
 
@@ -45,7 +45,7 @@ class Encryptor(Protocol):
 
 
 class SecureOutbox(Outbox):
-    """See the module, and `Outbox`."""
+    """A `SendQueue` that encrypts."""
 
     __slots__ = ("_encryptor", "_piece_charged", "_piece_chunks", "_piece_in_flight", "_sent_after_piece")
 
@@ -61,13 +61,12 @@ class SecureOutbox(Outbox):
     ) -> None:
         super().__init__(loop, descriptor, cold_reads, budget, on_drained, on_broken)
         self._encryptor = encryptor
-        self._piece_in_flight = False  # a piece is encrypted, and not taken by the socket yet
-        self._piece_chunks = 0  # chunks that are gone once it is,
-        self._sent_after_piece = 0  # and bytes that are out by then of the one behind them
+        self._piece_in_flight = False  # an encrypted piece is not fully sent yet
+        self._piece_chunks = 0  # chunks that this piece completes
+        self._sent_after_piece = 0  # bytes of the following chunk that are sent with or before it
         self._piece_charged = 0  # bytes counted for the piece while it waits
 
     def write(self, data: bytes) -> None:
-        """Send `data` behind whatever waits."""
         if self._waits_for == "closed":
             return
         if self.waiting or len(data) > PIECE_BYTES:
@@ -85,14 +84,12 @@ class SecureOutbox(Outbox):
             self._hold_piece()
 
     def write_chunks(self, chunks: list[Chunk]) -> None:
-        """Send an answer that holds slices of files."""
         if self._waits_for == "closed":
             release(chunks)
         else:
             self._append(chunks)
 
     def close(self) -> None:
-        """The connection is gone: let go of every slice, write no more."""
         self._piece_in_flight = False
         self._release_piece()
         super().close()
@@ -109,7 +106,7 @@ class SecureOutbox(Outbox):
         self._budget.charge(held)
 
     def _send_waiting(self) -> None:
-        """Encrypt and send from the front until done or until something must be waited for."""
+        """Encrypt and send queued chunks until the queue is empty or sending would block."""
         left = TURN_BYTES
         try:
             while self.waiting:
@@ -134,7 +131,7 @@ class SecureOutbox(Outbox):
     # -- pieces
 
     def _encrypt_piece(self) -> int:
-        """Put together what leaves next, and encrypt it; how much. 0: it waits for the disk."""
+        """Assemble and encrypt the next piece. Returns its size, or 0 if it must be read from the disk first."""
         room = self._encryptor.scratch.piece
         filled, whole, sent = 0, 0, self._sent
         for chunk in self.waiting:
@@ -158,7 +155,7 @@ class SecureOutbox(Outbox):
         return filled
 
     def _piece_sent(self) -> None:
-        """The socket has the whole piece."""
+        """Dequeue the chunks of a piece that was fully sent."""
         for _ in range(self._piece_chunks):
             chunk = self.waiting.popleft()
             if isinstance(chunk, bytes):
@@ -171,7 +168,7 @@ class SecureOutbox(Outbox):
         self._release_piece()
 
     def _hold_piece(self) -> None:
-        """Go on with it once the socket is writable; until then its memory counts."""
+        """Charge the piece to the budget and wait until the socket is writable."""
         if not self._piece_charged:
             self._piece_charged = PIECE_BYTES
             self.waiting_bytes += PIECE_BYTES
@@ -185,12 +182,12 @@ class SecureOutbox(Outbox):
             self._piece_charged = 0
 
     def _watchable_socket(self) -> socket.socket:
-        """The socket is ours alone: the loop may watch it."""
+        """No asyncio transport owns a TLS socket, so the loop can watch it directly."""
         return self._encryptor.get_extra_info("socket")
 
 
 def _read(chunk: Slice, position: int, room: memoryview) -> int:
-    """Read a warm stretch into `room`; 0 for a cold one. Raises OSError."""
+    """Read a cached range into `room`. Returns 0 if it is not cached. Raises OSError."""
     try:
         got = os.preadv(chunk.handle, [room], position, NOWAIT)
     except BlockingIOError:
@@ -200,5 +197,5 @@ def _read(chunk: Slice, position: int, room: memoryview) -> int:
             raise
         got = os.preadv(chunk.handle, [room], position)  # tmpfs knows no RWF_NOWAIT: its pages are memory anyway
     if not got:
-        raise OSError("a slice reaches past the end of its file")
+        raise OSError("a slice extends past the end of its file")
     return got

@@ -1,15 +1,12 @@
-r"""A connection under TLS, with the face of an asyncio transport as far as sessions use it.
+r"""A server-side TLS connection with the subset of asyncio's transport interface that sessions use.
 
-OpenSSL works on memory: what came is received at once, whatever records it is cut into (librdkafka begins a new one
-every two kilobytes), and decrypted straight into the buffer that the protocol names. Of a half-sent record a peer can
-make us hold what OpenSSL holds of it, 16 KB. OpenSSL gets no more than PORTION_BYTES at once: its buffers never shrink.
-Of a large request the kernel gathers RECEIVE_THRESHOLD_BYTES before it wakes us: a wake-up for every record costs both
-ends.
+OpenSSL works on memory BIOs: one read takes many TLS records (librdkafka starts one every 2 KB), which are decrypted
+straight into the protocol's buffer. A peer that sends half a record can pin at most 16 KB. OpenSSL gets at most
+PORTION_BYTES per call, because its buffers never shrink. During a large request the kernel collects
+RECEIVE_THRESHOLD_BYTES before waking the loop: a wake-up per record is costly for both ends.
 
     handshake --done--> open --close()--> closed (with close_notify)
         \_______________________\--abort(), errors--> closed
-
-Never here: certificates and who may come in (`core.server.tls`), how answers are gathered (`secure_outbox`).
 """
 
 from __future__ import annotations
@@ -27,22 +24,22 @@ from moldau.core.net.secure_outbox import PORTION_BYTES, Scratch, SecureOutbox
 
 log = logging.getLogger("moldau.server")
 
-# Called once: with nothing when the connection is secured, with the reason when it ends before. Raises PermissionError
-# for a peer that may not come in.
+# Called once: with "" after a successful handshake, otherwise with the reason. Raises PermissionError to reject the
+# peer.
 HandshakeEnded = Callable[[str], None]
-GONE = "the client went away"
-PORTIONS_MAX = 16  # received in one turn: a peer may cut records so small that each costs more than it holds
+GONE = "the client disconnected"
+PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
 RECEIVE_THRESHOLD_BYTES = 64 * KIB
-BULK_BYTES = 4 * KIB  # came in one turn: more of the same request may follow
-POLL_SECONDS = 1.0  # how often we look by ourselves meanwhile: who sends slowly is not silent
-UNSENT_PIECES_MAX = 100  # alerts and the like that wait for a peer that does not read
+BULK_BYTES = 4 * KIB  # a read of this size suggests that more of the request follows
+POLL_SECONDS = 1.0  # poll interval while the threshold is raised, so that slow senders do not look idle
+UNSENT_PIECES_MAX = 100  # limit on alerts queued for a peer that does not read
 
-# How OpenSSL says that something else came.
+# OpenSSL's reasons for input that is not TLS.
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "HTTP_REQUEST", "HTTPS_PROXY_REQUEST"})
 
 
 class SecureTransport:
-    """`protocol` hears of bytes after the handshake, and of the end; of the beginning whoever made this tells it."""
+    """Passes decrypted bytes and the end of the connection to `protocol`. The creator calls `connection_made`."""
 
     __slots__ = (
         "_closing",
@@ -73,7 +70,7 @@ class SecureTransport:
         scratch: Scratch,
         missing: Callable[[], int] = int,
     ) -> None:
-        """`connection` does not block; it is closed here. `missing`: bytes that the peer still owes `protocol`."""
+        """Takes ownership of the non-blocking `connection`. `missing` returns the bytes left of the current frame."""
         self._loop = loop
         self._socket = connection
         self._peer = _address(connection.getpeername)
@@ -81,10 +78,10 @@ class SecureTransport:
         self.scratch = scratch
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
-        self._unsent: list[bytes | memoryview] = []  # encrypted, and not taken by the socket yet
+        self._unsent: list[bytes | memoryview] = []  # encrypted but not yet sent
         self._on_settled: HandshakeEnded | None = None
         self._missing = missing
-        self._receive_threshold = 1  # bytes that the kernel wakes us for
+        self._receive_threshold = 1  # the current SO_RCVLOWAT
         self._polling = False
         self._paused = False
         self._reading = False  # the loop watches for bytes
@@ -92,15 +89,15 @@ class SecureTransport:
         self.secured = False
 
     def begin(self, on_settled: HandshakeEnded) -> None:
-        """Shake hands, and from then on hand over what comes. Who has to wait for his turn costs nothing until then."""
+        """Start the handshake, then deliver data. Until this call the connection uses no CPU."""
         self._on_settled = on_settled
         if not self._paused:
             self._watch(True)
 
-    # -- the face of a transport
+    # -- the transport interface
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """As asyncio's transports: `socket`, `peername`, `sockname`; and `outbox`, what makes the way out."""
+        """`socket`, `peername` and `sockname` as in asyncio; `outbox` is the factory of the send queue."""
         if name == "socket":
             return self._socket
         if name == "outbox":
@@ -122,20 +119,20 @@ class SecureTransport:
             self._paused = False
             self._watch(True)
             if self.secured:
-                self._loop.call_soon(self._readable)  # nobody else tells of bytes that came before the pause
+                self._loop.call_soon(self._readable)  # bytes buffered before the pause trigger no event
 
     def close(self) -> None:
-        """Say goodbye and end."""
+        """Send close_notify and close."""
         if not self._closing and self.secured:
             try:
                 self.tls.unwrap()
             except (OSError, ValueError):
-                pass  # who does not answer the goodbye was told nevertheless
+                pass  # the peer's close_notify is not required
             self._flush_or_abort()
         self.abort()
 
     def abort(self) -> None:
-        """End at once."""
+        """Close immediately."""
         if not self._closing:
             self._closing = True
             self._watch(False)
@@ -147,7 +144,7 @@ class SecureTransport:
         finally:
             self._protocol.connection_lost(None)
             self._socket.close()
-            # OpenSSL holds tens of kilobytes, and sessions and transports know each other: not the collector's to free.
+            # Free OpenSSL's tens of kilobytes now: session and transport form a reference cycle.
             del self.tls, self._incoming, self._outgoing
 
     def _end_handshake(self, problem: str) -> None:
@@ -158,13 +155,13 @@ class SecureTransport:
     # -- sending
 
     def encrypt(self, data: bytes | memoryview) -> None:
-        """Put `data` behind what the socket has not taken yet. Raises OSError."""
+        """Encrypt `data` and queue it for sending. Raises OSError."""
         for at in range(0, len(data), PORTION_BYTES):
             self.tls.write(data if len(data) <= PORTION_BYTES else data[at : at + PORTION_BYTES])
             self._unsent.append(self._outgoing.read())
 
     def flush(self) -> bool:
-        """Have the socket take what is encrypted; False when it is full. Raises OSError."""
+        """Send the encrypted data. Returns False if the socket is full. Raises OSError."""
         left = self._unsent
         while left:
             try:
@@ -178,7 +175,7 @@ class SecureTransport:
         return True
 
     def _flush_or_abort(self) -> None:
-        """Send what OpenSSL says by itself; what waits for a full socket leaves with the next answer."""
+        """Send OpenSSL's own messages. If the socket is full, they go out with the next response."""
         if self._outgoing.pending:
             self._unsent.append(self._outgoing.read())
             try:
@@ -199,14 +196,14 @@ class SecureTransport:
         self._reading = wanted
 
     def _readable(self) -> None:
-        """Hand on what came, one buffer of the protocol at a time: others have their turn in between."""
+        """Deliver at most one protocol buffer per call, so that other connections get their turn."""
         if self._closing:
             return
         if not self.secured:
             self._shake_hands()
-            if not self.secured or self._closing:  # who may not come in gets no answer, whatever came already
+            if not self.secured or self._closing:  # a rejected peer's requests are never processed
                 return
-        if self._paused:  # before the handshake was over, which had to be read
+        if self._paused:  # paused during the handshake, which had to be read anyway
             self._watch(False)
             return
         room = memoryview(self._protocol.get_buffer(-1))
@@ -223,14 +220,14 @@ class SecureTransport:
             self._loop.call_soon(self._readable)
 
     def _adapt_threshold(self) -> None:
-        """Be woken for RECEIVE_THRESHOLD_BYTES as long as more than that is sure to come."""
+        """Raise the wake-up threshold while more than that many bytes are certain to arrive."""
         threshold = RECEIVE_THRESHOLD_BYTES if self._missing() >= 2 * RECEIVE_THRESHOLD_BYTES else 1
         if threshold == self._receive_threshold or self._closing:
             return
         try:
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, threshold)
         except OSError:
-            return  # not every system can
+            return  # not supported on every system
         self._receive_threshold = threshold
         if threshold > 1 and not self._polling:
             self._polling = True
@@ -244,7 +241,7 @@ class SecureTransport:
                 self._readable()
 
     def _shake_hands(self) -> None:
-        """Go on with the handshake as far as the peer has come."""
+        """Continue the handshake with the bytes received so far."""
         there = self._receive()
         try:
             self.tls.do_handshake()
@@ -259,13 +256,13 @@ class SecureTransport:
             self.abort()
             return
         except Exception:
-            log.exception("closing a connection: it could not be found out who comes")
+            log.exception("closing a connection: the client's identity could not be determined")
             self.abort()
             return
         self._flush_or_abort()
 
     def _receive(self) -> int:
-        """Take what the socket has, a portion at most: how many bytes; 0 for nothing yet, -1 when nothing follows."""
+        """Read at most one portion. Returns its size, 0 if nothing is available, or -1 at the end of the stream."""
         room = self.scratch.received
         try:
             size = self._socket.recv_into(room)
@@ -279,18 +276,18 @@ class SecureTransport:
         return size
 
     def _fill(self, room: memoryview) -> tuple[int, bool]:
-        """Decrypt into `room` until it is full or nothing is left; how many bytes, and whether nothing follows."""
+        """Decrypt into `room` until it is full or no input is left. Returns (bytes, whether the stream ended)."""
         read, incoming, wanted = self.tls.read, self._incoming, len(room)
         filled = 0
         came, portions = PORTION_BYTES, 0
-        rest = self.tls.pending() > 0  # of a record that the last room was too small for
+        rest = self.tls.pending() > 0  # the rest of a record that did not fit last time
         while filled < wanted:
             if rest or incoming.pending:
                 rest = False
                 try:
                     size: int = read(wanted - filled, room[filled:] if filled else room)  # type: ignore[assignment]
                 except ssl.SSLWantReadError:
-                    continue  # half a record: OpenSSL has it now
+                    continue  # OpenSSL has buffered a partial record
                 except (OSError, ValueError):
                     return filled, True
                 if not size:
@@ -314,13 +311,13 @@ def _address(ask: Callable[[], Any]) -> Any:
 
 
 def _reason(error: Exception) -> str:
-    """What went wrong, without OpenSSL's places in its own code."""
+    """The reason for a failure, without OpenSSL's source locations."""
     reason = str(getattr(error, "reason", None) or error or type(error).__name__)
-    return "the client speaks no TLS" if reason in _NO_TLS else reason.lower().replace("_", " ")
+    return "the client does not use TLS" if reason in _NO_TLS else reason.lower().replace("_", " ")
 
 
 class Acceptor(asyncio.Protocol):
-    """Takes a connection that the loop accepted out of its hands: OpenSSL needs the socket for itself."""
+    """Takes an accepted socket away from the loop's transport, so that `TlsTransport` can own it."""
 
     def __init__(self, take: Callable[[socket.socket], None]) -> None:
         self._take = take
@@ -331,7 +328,7 @@ class Acceptor(asyncio.Protocol):
         try:
             taken = transport.get_extra_info("socket").dup()
         except OSError:
-            log.warning("no descriptor is left for a connection")
+            log.warning("closing a connection: too many open files")
         transport.abort()
         if taken is not None:
             taken.setblocking(False)

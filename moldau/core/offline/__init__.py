@@ -1,1 +1,1 @@
-"""Log directories that no broker holds: looked at, checked, mended, formatted. Nothing here runs in a broker."""
+"""Tools that work on log directories from outside the broker: format, dump, verify, repair, back up and restore."""

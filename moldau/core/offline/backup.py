@@ -1,16 +1,14 @@
-"""Backups of one node's log directories, and putting them back.
+"""Creates a backup of one node's log directories.
 
-A backup holds the files that a start after `kill -9` would find at one instant, and last of all `moldau-backup.json`:
-without it the backup did not come to its end. With several log directories each has a folder.
+A backup holds the files that a start after `kill -9` would find at one instant. `moldau-backup.json` is written last: a
+backup without it is incomplete. With several log directories, each gets a numbered folder.
 
     <backup>/moldau-backup.json                      <backup>/1/..., <backup>/2/...     with several log directories
     <backup>/meta.properties, orders-0/..., ...      a data directory as `serve` takes it
 
-A running broker says what belongs to the instant (`core.log.cut`), and `staging.py` takes it; the files of a stopped
-one are taken as they are. Closed segments never change, so a backup may share them with the log directory, where both
-are on one file system, and with an earlier backup: by hard links. All other files are copied.
-
-Lives here: the order of it all. Where files go to is `targets.py`'s.
+A running broker describes the instant (`BackupSnapshot`) and a `StagingArea` links its files. A stopped broker's files
+are taken as they are. Closed segments never change, so they are hard-linked from the log directory or from an earlier
+backup where possible. All other files are copied.
 """
 
 from __future__ import annotations
@@ -50,12 +48,12 @@ from moldau.core.offline.targets import MANIFEST, Target
 ATTEMPTS = 10
 PAUSE_S = 0.2
 
-# What belongs to a process, or to this run of the operating system.
+# Files that are valid only for one process or one boot.
 _LEFT_OUT = frozenset((LOCK_FILE, CONTROL_FILE, RESERVE_FILE, WRITTEN_POINTS_FILE, MANIFEST))
 
 
 class Folder(msgspec.Struct, frozen=True):
-    """One log directory: its folder in the backup, and where it was."""
+    """One log directory: its folder in the backup, and its original path."""
 
     folder: str
     path: str
@@ -63,7 +61,7 @@ class Folder(msgspec.Struct, frozen=True):
 
 
 class Manifest(msgspec.Struct, frozen=True):
-    """What `moldau-backup.json` says. `taken`: the instant, in UTC. `running`: whether the broker was at work."""
+    """The content of `moldau-backup.json`. `taken` is the instant in UTC; `running` is whether the broker ran."""
 
     format: int
     version: str
@@ -77,14 +75,14 @@ class Manifest(msgspec.Struct, frozen=True):
 
 
 def back_up(paths: Sequence[str], target: Target) -> Manifest:
-    """Take the directories of one node, of which `paths` names one or all. Raises StorageError, OSError.
+    """Back up one node. Raises StorageError, OSError.
 
-    A stopped broker's are named all; a running one says which it has.
+    For a stopped broker `paths` must name all log directories. A running broker reports its own, so one is enough.
     """
     known = [os.path.abspath(path) for path in paths]
     for path in known:
         if not os.path.isdir(path):
-            raise StorageError(f"There is no data directory {path}: --data-dir or -c FILE name the broker's")
+            raise StorageError(f"There is no data directory {path}: name the broker's with --data-dir or -c FILE")
     broker = running_broker(known)
     if broker is None:
         return _back_up_stopped(known, target)
@@ -98,7 +96,7 @@ def back_up(paths: Sequence[str], target: Target) -> Manifest:
 def _take(
     broker: RunningBroker, known: Sequence[str], stack: ExitStack
 ) -> tuple[float, list[DirectoryCut], dict[str, Staging]]:
-    """Cut, and link everything that belongs to the cut; again where partitions were deleted or moved meanwhile."""
+    """Take a snapshot and link its files. Retries if partitions were deleted or moved meanwhile."""
     problem = ""
     for _ in range(ATTEMPTS):
         with ExitStack() as attempt:
@@ -120,8 +118,8 @@ def _take(
             broker.ask("release")
         time.sleep(PAUSE_S)
     raise StorageError(
-        f"Partitions are deleted or moved all the time ({problem}): no instant could be taken in {ATTEMPTS} attempts. "
-        "Try again when it is quieter"
+        f"Partitions were deleted or moved during each of {ATTEMPTS} backup attempts ({problem}). "
+        "Try again when the broker is less busy"
     )
 
 
@@ -135,7 +133,7 @@ def _staged(path: str, stack: ExitStack) -> Staging:
 
 
 def _checkpoints(cut: DirectoryCut) -> dict[str, str]:
-    """The small files that say how far the logs are, as of the instant."""
+    """The offset checkpoint files as of the snapshot."""
     keyed = {(each.topic, each.partition): each for each in cut.partitions}
     offsets = {
         RECOVERY_POINTS_FILE: {key: each.point for key, each in keyed.items()},
@@ -146,7 +144,7 @@ def _checkpoints(cut: DirectoryCut) -> dict[str, str]:
 
 
 def _back_up_stopped(known: Sequence[str], target: Target) -> Manifest:
-    """Nobody writes while we have the locks."""
+    """Back up while holding the directory locks, so that no broker can start."""
     files = OsFiles()
     handles: list[int] = []
     try:
@@ -179,7 +177,7 @@ def _all_files(root: str) -> Iterator[Piece]:
 
 
 def _settled(path: str, watermark: int) -> set[str]:
-    """Segments that nobody will write to or cut: closed ones below the high watermark."""
+    """The immutable segments: closed and below the high watermark."""
     segments = sorted(name for name in os.listdir(path) if name.endswith(LOG_SUFFIX))
     return {name for name, following in pairwise(segments) if int(following.removesuffix(LOG_SUFFIX)) <= watermark}
 
@@ -203,8 +201,8 @@ def _write(
                 if not running:
                     raise
                 raise StorageError(
-                    f"{piece.name} is gone: the broker was started again while its files were copied, and removed what "
-                    "was kept for this backup. Run it again"
+                    f"{piece.name} is gone: the broker restarted during the backup and removed its staged files. "
+                    "Run the backup again"
                 ) from error
             if "/" in piece.name:
                 partitions.add(prefix + piece.name.partition("/")[0])

@@ -1,4 +1,4 @@
-"""Whose a data directory is, and making new ones a node's, without a broker. Formats: `core.metadata.storage`'s."""
+"""Formats and describes log directories, like `kafka-storage`."""
 
 from __future__ import annotations
 
@@ -34,26 +34,26 @@ _CONTROLLER = re.compile(r"(?P<id>\d+)@(?P<host>\[[^\]]+\]|[^:\[\]]+):(?P<port>\
 
 
 def random_id() -> str:
-    """An id that a new cluster may have."""
+    """A random cluster or directory id."""
     return uuid_text(random_uuid(os.urandom(16)))
 
 
 def directories_of(settings: Mapping[str, str]) -> list[str]:
-    """The log dirs that a broker with these settings would use, and its metadata's. Raises ConfigError."""
+    """The log directories for these settings, including the metadata directory. Raises ConfigError."""
     paths, metadata_path = paths_of(configs_from(settings).broker)
     return list(dict.fromkeys([*paths, metadata_path]))
 
 
 def metadata_directory_of(settings: Mapping[str, str]) -> str:
-    """The one of them that holds the metadata. Raises ConfigError."""
+    """The directory of the metadata log for these settings. Raises ConfigError."""
     return paths_of(configs_from(settings).broker)[1]
 
 
 class Quorum(NamedTuple):
-    """With whom a new node's controller begins, as `kafka-storage format` is told it; by itself the settings say."""
+    """The initial controller quorum, as in the flags of `kafka-storage format`. By default the settings decide."""
 
     standalone: bool = False
-    initial_controllers: str = ""  # ID@HOST:PORT:DIRECTORY_ID, by commas
+    initial_controllers: str = ""  # comma-separated ID@HOST:PORT:DIRECTORY_ID
     no_initial_controllers: bool = False
 
 
@@ -65,9 +65,10 @@ def format_new(
     quorum: Quorum | None = None,
     levels: Mapping[str, int] | None = None,
 ) -> None:
-    """Make new ones the node's; an empty `cluster_id` takes what is there. Raises ConfigError, StorageError.
+    """Format the unformatted directories. Raises ConfigError, StorageError.
 
-    `users`: passwords by name, of those who may log in by SCRAM from the beginning. `levels`: of features.
+    An empty `cluster_id` keeps the existing one. `users` maps initial SCRAM users to passwords; `levels` maps features
+    to levels.
     """
     config = configs_from(settings).broker
     paths, metadata_path = paths_of(config)
@@ -76,8 +77,8 @@ def format_new(
     formatter = _with_quorum(formatter, config, quorum or Quorum())
     if formatter.endpoint is None and not (cluster_id or config.cluster_id):
         raise ConfigError(
-            "Controllers that begin together, or join others, need the id of their cluster: -t ID, the same on every "
-            "node. `moldau storage random-uuid` makes one"
+            "A node of a multi-node cluster needs the cluster id: pass the same -t ID on every node. "
+            "`moldau storage random-uuid` generates one"
         )
     level = formatter.levels.get(features.KRAFT_VERSION)
     if level is not None and level != int(not config.quorum_voters):
@@ -112,7 +113,7 @@ def _with_quorum(formatter: Formatter, config: BrokerConfig, quorum: Quorum) -> 
 
 
 def parse_initial_controllers(text: str, listener: str) -> tuple[Voter, ...]:
-    """Voters as Kafka writes them: 1@host:9093:JEXY6aqzQY-32P5TStzaFg, by commas. Raises ConfigError."""
+    """Parse comma-separated voters such as 1@host:9093:JEXY6aqzQY-32P5TStzaFg. Raises ConfigError."""
     found: dict[int, Voter] = {}
     for part in text.split(","):
         match = _CONTROLLER.fullmatch(part.strip())
@@ -123,13 +124,13 @@ def parse_initial_controllers(text: str, listener: str) -> tuple[Voter, ...]:
         except ValueError as error:
             raise ConfigError(f"{part.strip()!r} is not a controller: {error}") from error
         if key.id in found or int(match["port"]) > PORT_MAX:
-            raise ConfigError(f"{part.strip()!r} names a node twice, or a port that does not exist")
+            raise ConfigError(f"{part.strip()!r} repeats a node id or has an invalid port")
         found[key.id] = Voter(key, (VoterEndpoint(listener, match["host"].strip("[]"), int(match["port"])),))
     return tuple(found[id] for id in sorted(found))
 
 
 def _credentials(users: Mapping[str, str]) -> list[Record]:
-    """By every mechanism of SCRAM, as `kafka-storage format --add-scram` leaves them."""
+    """Credential records for every SCRAM mechanism, as `kafka-storage format --add-scram` writes them."""
     records: list[Record] = []
     for name, password in users.items():
         for mechanism in Mechanism:

@@ -1,4 +1,4 @@
-"""What one file of a log directory holds, as rows to show: segments, indexes, producer snapshots, checkpoints."""
+"""Dumps a segment, index, producer snapshot or checkpoint file as rows, like `kafka-dump-log`."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ Complain = Callable[[str], None]
 
 
 class Dump(NamedTuple):
-    """The columns worth a table, and the rows, which hold more."""
+    """The rows, and the subset of their columns that a table shows."""
 
     columns: tuple[str, ...]
     rows: Iterator[dict[str, Any]]
 
 
 def dumped(path: str, *, records: bool, complain: Complain) -> Dump:
-    """The content of a file. Raises StorageError for one that is none of these, CorruptData where it is broken."""
+    """The content of a file. Raises StorageError for an unknown file type, CorruptData for a corrupt file."""
     name = os.path.basename(path)
     if name.endswith(_BATCH_FILES):
         if records:
@@ -46,7 +46,7 @@ def dumped(path: str, *, records: bool, complain: Complain) -> Dump:
             lines = decode_lines(file.read())
         columns = ("epoch", "start_offset") if name == EPOCHS_FILE else ("topic", "partition", "offset")
         return Dump(columns, (dict(zip(columns, words, strict=False)) for words in lines))
-    raise StorageError(f"{path} is no segment, index, producer snapshot or checkpoint")
+    raise StorageError(f"{path} is not a segment, index, producer snapshot or checkpoint")
 
 
 def _records(path: str, complain: Complain) -> Iterator[dict[str, Any]]:

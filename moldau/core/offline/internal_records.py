@@ -1,4 +1,4 @@
-"""What stored records say: metadata, groups, offsets and transactions by their own names, all others as text."""
+"""Decodes records for display: those of internal topics field by field, all others as text."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _TRANSACTIONS = "__transaction_state-"
 
 
 def decoder_for(path: str) -> Decode:
-    """What makes a key and a value to show of the records in a file of that path."""
+    """The function that decodes the keys and values of records in the file at `path`."""
     partition = os.path.basename(os.path.dirname(path))
     if partition.startswith(_METADATA) or path.endswith(".checkpoint"):
         return _metadata
@@ -35,7 +35,7 @@ def decoder_for(path: str) -> Decode:
 
 
 def as_text(content: bytes | None) -> str | None:
-    """Bytes as text where they are UTF-8, else in base64 behind the word "base64:"."""
+    """Bytes as text if they are UTF-8, otherwise as base64 with the prefix "base64:"."""
     if content is None:
         return None
     try:

@@ -1,4 +1,4 @@
-"""Reading, checking and mending the files of partitions that no broker holds. Findings are values."""
+"""Reads, verifies and repairs partition directories that no broker is using."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ DAMAGED_SUFFIX = ".damaged"
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """What is wrong with one file. `mend` says what `repair` makes of it; empty where it does nothing."""
+    """A problem with one file. `mend` describes what a repair does; it is empty if there is no repair."""
 
     path: str
     what: str
@@ -42,7 +42,7 @@ class Problem:
 
 @dataclass(slots=True)
 class Checked:
-    """A partition's directory, looked through. `cut` is where its whole batches end, if not at the end."""
+    """The result of verifying a partition. `cut` is where a repair truncates it, if anywhere."""
 
     path: str
     segments: list[int]
@@ -66,18 +66,20 @@ def partitions_below(path: str) -> list[str]:
         if parse_partition_directory(name) is not None and segments_of(os.path.join(path, name))
     )
     if not found:
-        raise StorageError(f"{path} is not a partition's directory, and holds none that has segments")
+        raise StorageError(f"{path} is not a partition directory and contains none with segments")
     return found
 
 
 def check(path: str, files: Files) -> Checked:
-    """Look through every file of a partition's directory: checksums, order of offsets, indexes. Changes nothing."""
+    """Verify the checksums, offset order and indexes of a partition. Changes nothing."""
     found = Checked(path, segments_of(path))
     next_offset = 0
     for number, base in enumerate(found.segments):
         last = number == len(found.segments) - 1
         if number and base < next_offset:
-            found.problems.append(Problem(_file(path, base), f"begins below offset {next_offset}, where the last ends"))
+            found.problems.append(
+                Problem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
+            )
         next_offset = _check_segment(found, base, max(base, next_offset), files, last=last)
         if found.cut is not None:
             break
@@ -90,7 +92,7 @@ def check(path: str, files: Files) -> Checked:
 
 
 def mend(found: Checked, files: Files) -> None:
-    """Do what the problems' `mend` says: cut at the last whole batch, put later segments aside, make indexes anew."""
+    """Truncate after the last valid batch, rename later segments to `.damaged`, and rebuild indexes."""
     if found.cut is not None:
         base, position = found.cut
         handle = files.open_write(_file(found.path, base))
@@ -127,10 +129,10 @@ def _accept_losses(path: str, files: Files) -> None:
 
 
 def held_by_nobody(partition: str, files: Files) -> None:
-    """Take the lock of the log directory that a partition lies in. Raises StorageError while a broker runs there."""
+    """Lock the log directory that contains `partition`. Raises StorageError if a broker is using it."""
     parent = os.path.dirname(os.path.abspath(partition))
     if not files.exists(f"{parent}/meta.properties"):
-        return  # a copy that lies somewhere by itself
+        return  # a copy outside any log directory
     try:
         files.lock(f"{parent}/{LOCK_FILE}")
     except BlockingIOError as error:
@@ -149,7 +151,7 @@ def batches_of(path: str) -> Iterator[tuple[int, RecordBatch, bool]]:
             yield position, batch, batch.is_intact()
             position += batch.size
     except CorruptData:
-        if content[position:].strip(b"\0"):  # else it is room that a broker has made for what comes
+        if content[position:].strip(b"\0"):  # zeros are preallocated space
             raise
 
 
@@ -175,20 +177,20 @@ def batch_row(position: int, batch: RecordBatch, intact: bool) -> dict[str, Any]
 
 
 def index_entries(path: str) -> list[dict[str, Any]]:
-    """The entries of an .index or .timeindex file. Raises CorruptData when it cannot be one."""
+    """The entries of an .index or .timeindex file. Raises CorruptData if it is malformed."""
     parsed = parse_segment_file(os.path.basename(path))
     base = parsed[0] if parsed is not None else 0
     files = OsFiles()
     time_index = path.endswith(TIME_INDEX_SUFFIX)
     index: SparseIndex = TimeIndex(files, path, base) if time_index else OffsetIndex(files, path, base)
     if not index.load():
-        raise CorruptData(f"{path} is not a sound index")
+        raise CorruptData(f"{path} is not a valid index")
     names = ("timestamp", "offset") if time_index else ("offset", "position")
     return [dict(zip(names, entry, strict=True)) for entry in index.entries()]
 
 
 def segments_of(path: str) -> list[int]:
-    """The first offsets of a partition's segments; none for what is no such directory."""
+    """The base offsets of a partition's segments; empty if `path` is not a partition directory."""
     if not os.path.isdir(path):
         return []
     parsed = (parse_segment_file(name) for name in os.listdir(path))
@@ -200,7 +202,7 @@ def _file(path: str, base: int, suffix: str = LOG_SUFFIX) -> str:
 
 
 def _check_segment(found: Checked, base: int, next_offset: int, files: Files, *, last: bool) -> int:
-    """Check one segment and its indexes; the offset behind it."""
+    """Verify one segment and its indexes, and return its end offset."""
     path = _file(found.path, base)
     handle = files.open_read(path)
     positions: dict[int, int] = {}  # position of each batch, and its last offset
@@ -222,7 +224,7 @@ def _check_segment(found: Checked, base: int, next_offset: int, files: Files, *,
     if scan.problem is not None and not only_room:
         lost = size - scan.position
         what = f"{scan.problem} (position {scan.position}; {lost} bytes from there on)"
-        mend_by = "cut there" if last else "cut there, and every later segment put aside"
+        mend_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
         found.problems.append(Problem(path, what, mend_by))
         found.cut = (base, scan.position)
     _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
@@ -231,15 +233,15 @@ def _check_segment(found: Checked, base: int, next_offset: int, files: Files, *,
 
 
 def _check_index(found: Checked, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:
-    """Every entry must lead to a batch. `known`: positions and last offsets of batches, or those and timestamps."""
+    """Check that each entry matches a batch. `known` maps positions to last offsets, or these to timestamps."""
     if may_miss and not os.path.exists(index.path):
-        return  # the newest segment's entries reach its files at a checkpoint
+        return  # the active segment's indexes are only written at checkpoints
     if not index.load():
-        found.problems.append(Problem(index.path, "is missing or breaks its format", "made anew"))
+        found.problems.append(Problem(index.path, "is missing or malformed", "rebuilt"))
         return
     for first, second in index.entries():
         if known.get(second) != first:
-            found.problems.append(Problem(index.path, f"the entry {first}, {second} leads to no batch", "made anew"))
+            found.problems.append(Problem(index.path, f"the entry {first}, {second} matches no batch", "rebuilt"))
             return
 
 

@@ -1,7 +1,7 @@
-"""A backup put back into the log directories of a node. Nothing that is there is touched: they have to be empty.
+"""Restores a backup into empty log directories. It never overwrites existing data.
 
-Files lie in a folder of their own until all are there. `meta.properties` comes last, and without it no broker takes a
-directory with files: a restore that was killed is never taken for a node's data. The next one begins anew.
+Files are collected in a temporary folder. `meta.properties` is moved into place last, and no broker accepts a non-empty
+directory without it, so an interrupted restore is never mistaken for a node's data. The next restore starts over.
 
     <log dir>/.moldau-restore/orders-0/...   ->   <log dir>/orders-0/...   ->   <log dir>/meta.properties
 """
@@ -24,12 +24,12 @@ from moldau.core.offline.backup import Folder, Manifest
 from moldau.core.offline.targets import CHUNK, MANIFEST, copy_file, tar_files
 
 _HARMLESS = frozenset(("lost+found", LOCK_FILE))
-_LEFT = frozenset((CLEAN_FILE,))  # `mv *` leaves it. It must go: restored logs have to be recovered
+_LEFT = frozenset((CLEAN_FILE,))  # `mv *` leaves it; removed so that the restored logs are recovered
 _PART = ".moldau-restore"
 
 
 def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Manifest:
-    """Copy a folder's backup to these log directories. Raises StorageError, OSError."""
+    """Restore a backup folder into these log directories. Raises StorageError, OSError."""
     several = [name for name in os.listdir(source) if os.path.exists(f"{source}/{name}/{MANIFEST}")]
     if several:
         raise StorageError(f"{source} holds {len(several)} backups: name one. The last is {source}/{max(several)}")
@@ -48,8 +48,8 @@ def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Man
 
 
 def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) -> Manifest:
-    """The same of an archive, which is read once. Raises StorageError, OSError."""
-    part = f"{paths[0]}/{_PART}"  # only at its end an archive says where its files belong
+    """Restore a tar stream into these log directories, in one pass. Raises StorageError, OSError."""
+    part = f"{paths[0]}/{_PART}"  # the manifest, which assigns the files, comes last
     with _all_or_nothing(paths):
         for name, file in tar_files(stream):
             os.makedirs(os.path.dirname(f"{part}/{name}"), exist_ok=True)
@@ -64,7 +64,7 @@ def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) 
 
 @contextmanager
 def _all_or_nothing(paths: Sequence[str]) -> Iterator[None]:
-    """Empty directories, which are empty again if something fails. Raises StorageError with the reason."""
+    """Require empty directories, and empty them again on failure. Raises StorageError."""
     for path in paths:
         _check_empty(path)
     for path in paths:
@@ -76,7 +76,7 @@ def _all_or_nothing(paths: Sequence[str]) -> Iterator[None]:
         for path in paths:
             _clear(path)
         if isinstance(error, tarfile.TarError):
-            raise StorageError(f"The archive is not whole: {error}. Nothing was restored") from error
+            raise StorageError(f"The archive is incomplete: {error}. Nothing was restored") from error
         if isinstance(error, OSError):
             raise StorageError(f"{error.filename or paths[0]}: {error.strerror}. Nothing was restored") from error
         raise
@@ -97,7 +97,7 @@ def _clear(path: str) -> None:
 
 
 def _settle(tops: Mapping[str, str], metadata_path: str) -> None:
-    """Everything is there: move it from each folder to its directory."""
+    """Move the complete files from their temporary folders into the log directories."""
     for path, top in tops.items():
         for name in os.listdir(top):
             if name not in (_PART, META_FILE):
@@ -113,7 +113,7 @@ def _settle(tops: Mapping[str, str], metadata_path: str) -> None:
 
 
 def _give_to_owner(path: str) -> None:
-    """What root restores belongs to whom the directory belongs to: the broker's user."""
+    """When run as root, give the restored files to the directory's owner, the broker's user."""
     owner = os.stat(path)
     if os.geteuid() == 0 and owner.st_uid != 0:
         for directory, folders, names in os.walk(path):
@@ -126,18 +126,16 @@ def _read(path: str, source: str) -> Manifest:
         with open(path, "rb") as file:
             manifest = msgspec.json.decode(file.read(), type=Manifest)
     except FileNotFoundError:
-        raise StorageError(
-            f"{source} has no {MANIFEST}: it is no backup, or one that did not come to its end"
-        ) from None
+        raise StorageError(f"{source} has no {MANIFEST}: it is not a backup, or the backup is incomplete") from None
     except msgspec.MsgspecError as error:
         raise StorageError(f"{MANIFEST} of {source} is not usable: {error}") from error
     if manifest.format != 1:
-        raise StorageError(f"{source} has format {manifest.format}, this version knows 1: restore it with a newer one")
+        raise StorageError(f"{source} has format {manifest.format}, this version reads only 1: use a newer version")
     return manifest
 
 
 def _places(manifest: Manifest, paths: Sequence[str], metadata_path: str) -> dict[str, str]:
-    """Which folder goes where: the metadata to its directory, the others in their order."""
+    """Map backup folders to log directories: the metadata to its directory, the others in order."""
     folders: list[Folder] = manifest.directories
     if len(folders) != len(paths):
         were = ", ".join(each.path for each in folders)

@@ -1,4 +1,4 @@
-"""Asks the broker that has a directory, by the socket it has there: the other half of `core.server.control`."""
+"""The client of a running broker's control socket, which is in its log directory."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TIMEOUT_S = 60.0
 
 
 class RunningBroker:
-    """One conversation. Raises StorageError where the broker refuses, OSError where it went away."""
+    """One connection. Raises StorageError if the broker rejects a request, OSError if the connection is lost."""
 
     def __init__(self, directory: str, timeout_s: float = TIMEOUT_S) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -31,17 +31,17 @@ class RunningBroker:
         self._lines = self._socket.makefile("rb")
 
     def ask(self, request: str, kind: Any = Any) -> Any:
-        """The answer to one request, as `kind`."""
+        """Send a request and decode the response as `kind`."""
         self._socket.sendall(f"{request}\n".encode())
         line = self._lines.readline()
         if not line:
-            raise StorageError("the broker ended the conversation: it is stopping, or was asked for too long")
+            raise StorageError("the broker closed the connection: it is stopping, or the backup took too long")
         if line.startswith(b'{"error"'):
-            raise StorageError(f"the broker refuses: {msgspec.json.decode(line)['error']}")
+            raise StorageError(f"the broker rejected the request: {msgspec.json.decode(line)['error']}")
         return msgspec.json.decode(line, type=kind)
 
     def close(self) -> None:
-        """Whatever was held for us is let go."""
+        """Disconnect, which releases any backup snapshot."""
         self._lines.close()
         self._socket.close()
 
@@ -55,7 +55,7 @@ class RunningBroker:
 
 
 def running_broker(paths: list[str]) -> RunningBroker | None:
-    """The broker that has one of these directories; None where none answers. Raises PermissionError."""
+    """Connect to the broker that uses one of these directories; None if none is running. Raises PermissionError."""
     for path in paths:
         if os.path.exists(f"{path}/{CONTROL_FILE}"):
             try:

@@ -1,8 +1,6 @@
-"""The last backups of a node in one folder, as a timer makes them: each in a folder that is named by its time.
+"""A folder of periodic backups, each in a subfolder named by its time, with removal of old ones.
 
-    /backup/2026-12-21T030000Z/   /backup/2026-12-22T030000Z/   ...
-
-Lives here: their names, and which of them go. The backups themselves are `backup.py`'s.
+/backup/2026-12-21T030000Z/   /backup/2026-12-22T030000Z/   ...
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
 
 
 class Series:
-    """One folder, locked while a backup is made there. Raises StorageError, OSError."""
+    """The folder, locked while a backup is created in it. Raises StorageError, OSError."""
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
@@ -33,32 +31,32 @@ class Series:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(self._lock)
-            raise StorageError(f"another backup is being made in {folder}: wait for it") from None
+            raise StorageError(f"another backup is running in {folder}: wait for it") from None
 
     def remove_unfinished(self) -> None:
-        """Remove what killed backups left: their place may be needed."""
+        """Delete incomplete backups to free their space."""
         for path in self._all():
             if not os.path.exists(f"{path}/{MANIFEST}"):
                 shutil.rmtree(path)
 
     def newest(self) -> str | None:
-        """The last backup."""
+        """The path of the latest backup."""
         return max(self._all(), default=None)
 
     def next(self, now_s: float) -> str:
-        """Where a new one goes."""
+        """The path for a new backup."""
         return f"{self._folder}/{time.strftime(_FORMAT, time.gmtime(now_s))}"
 
     def keep(self, count: int) -> int:
-        """Remove all but the newest ones; how many went."""
+        """Delete all but the latest `count` backups, and return how many were deleted."""
         old = sorted(self._all())[:-count]
         for path in old:
-            os.unlink(f"{path}/{MANIFEST}")  # half of a backup is none
+            os.unlink(f"{path}/{MANIFEST}")  # first, so that a partly deleted backup counts as incomplete
             shutil.rmtree(path)
         return len(old)
 
     def close(self) -> None:
-        """Let others work there."""
+        """Release the lock."""
         os.close(self._lock)
 
     def __enter__(self) -> Self:

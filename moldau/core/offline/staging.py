@@ -1,11 +1,9 @@
-"""The files of a running broker's cut, kept by hard links until they are copied.
+"""Hard-links the files of a running broker's backup snapshot, to keep them until they are copied.
 
-The links lie in a directory beside the partitions, so that they can be made at once, and the broker goes on with its
-own names. It is named like a deleted partition: a start of Moldau or Apache Kafka removes what a kill left there.
+The links are inside the log directory, so creating them is fast and the broker can continue. Their folder is named like
+a deleted partition, so that Moldau and Apache Kafka remove leftovers at startup.
 
     <log dir>/moldau-backup-0.4e1c...-delete/orders-0/00000000000000000042.log
-
-Lives here: which files a cut needs, and taking them. Where they go is `backup.py`'s.
 """
 
 from __future__ import annotations
@@ -42,14 +40,14 @@ from moldau.core.quorum.election import FILE as VOTES_FILE
 
 _NAME = "moldau-backup"
 _OURS = re.compile(rf"{_NAME}-0\.[0-9a-f]{{32}}-delete")
-_METADATA_SNAPSHOT = ".checkpoint"  # behind the offset, 20 digits, and the epoch
-_INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}  # and where its offsets stand
+_METADATA_SNAPSHOT = ".checkpoint"  # follows the 20-digit offset and the epoch
+_INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}  # with the field that holds the offset
 _BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, CLEANER_OFFSETS_FILE)
 _BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VERSIONS_FILE, VOTES_FILE)
 
 
 class Piece(NamedTuple):
-    """One file of a backup: `name` within its log directory. `size`: None for all. `settled`: nobody writes to it."""
+    """One file of a backup. `name` is relative to the log directory; no `size` means all; `settled` is immutable."""
 
     name: str
     path: str
@@ -58,7 +56,7 @@ class Piece(NamedTuple):
 
 
 class Staging:
-    """Links below one log directory. `pieces`: what was taken."""
+    """The links in one log directory. `pieces` lists the linked files."""
 
     def __init__(self, root: str) -> None:
         self.root = root
@@ -68,19 +66,19 @@ class Staging:
         self.path = f"{root}/{deleted_directory(_NAME, 0, os.urandom(16))}"
         self._make_folder(self.path)
         self._lock = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        fcntl.flock(self._lock, fcntl.LOCK_EX)  # says that it is no remainder
+        fcntl.flock(self._lock, fcntl.LOCK_EX)  # marks the folder as in use
 
     def close(self) -> None:
-        """Nothing is needed any more."""
+        """Remove the links."""
         shutil.rmtree(self.path, ignore_errors=True)
         os.close(self._lock)
 
     def take_metadata_snapshots(self) -> None:
-        """Before the cut: one that it needs may be replaced right after it."""
+        """Link the metadata snapshots first: one that the backup needs may be replaced right after its instant."""
         self._take_snapshots(METADATA_DIRECTORY, None)
 
     def take(self, cut: DirectoryCut) -> list[str]:
-        """Take every file of `cut`; the paths that were not there."""
+        """Link every file of `cut`, and return the paths that were missing."""
         missing: list[str] = []
         for name in _BESIDE_PARTITIONS:
             self._take("", name)
@@ -112,9 +110,9 @@ class Staging:
             self._take_snapshots(partition.name, partition.end_offset)
 
     def _shorten(self, suffix: str, base: int, end: int) -> None:
-        """The index that was just taken may have grown since the instant."""
+        """Exclude entries that the last linked index gained after the instant."""
         if suffix not in _INDEXES:
-            return  # a start forgets what is too new
+            return  # recovery drops entries that are too new
         kind, field = _INDEXES[suffix]
         index = kind(self._files, self.pieces[-1].path, base)
         if index.load():
@@ -122,7 +120,7 @@ class Staging:
             self.pieces[-1] = self.pieces[-1]._replace(size=size)
 
     def _take_snapshots(self, directory: str, end: int | None) -> None:
-        """Snapshots of the metadata; those behind `end` are not of the cut."""
+        """Link the metadata snapshots, except those after the offset `end`."""
         source = f"{self.root}/{directory}"
         for name in os.listdir(source) if os.path.isdir(source) else ():
             if name.endswith(_METADATA_SNAPSHOT):
@@ -131,7 +129,7 @@ class Staging:
             self.pieces = [piece for piece in self.pieces if not _is_behind(piece, end)]
 
     def _make_folder(self, path: str) -> None:
-        """Of the broker's user, also where root runs this: a start has to be able to remove it."""
+        """Create a folder owned by the broker's user, even as root, so that the broker can remove it."""
         if os.path.isdir(path):
             return
         os.mkdir(path, 0o700)
@@ -142,7 +140,7 @@ class Staging:
     def _take(
         self, directory: str, name: str, suffix: str = "", size: int | None = None, *, settled: bool = False
     ) -> bool:
-        """Link one file, under whichever name it has by now."""
+        """Link one file, even if it has since been renamed."""
         place = f"{directory}/{name}" if directory else name
         target = f"{self.path}/{place}"
         self._make_folder(os.path.dirname(target))
@@ -152,7 +150,7 @@ class Staging:
             except FileNotFoundError:
                 continue
             except FileExistsError:
-                return True  # a snapshot that was taken before
+                return True  # a metadata snapshot that is already linked
             self.pieces.append(Piece(place, target, size, settled))
             return True
         return False
@@ -164,7 +162,7 @@ def _is_behind(piece: Piece, end: int) -> bool:
 
 
 def sweep(root: str) -> None:
-    """Remove what a killed backup left here."""
+    """Remove the staging folders of interrupted backups."""
     for name in os.listdir(root):
         if _OURS.fullmatch(name):
             handle = os.open(f"{root}/{name}", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -172,6 +170,6 @@ def sweep(root: str) -> None:
                 fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(f"{root}/{name}", ignore_errors=True)
             except BlockingIOError:
-                pass  # of one that is at work
+                pass  # its backup is still running
             finally:
                 os.close(handle)

@@ -1,7 +1,7 @@
-"""Where a backup goes to: a folder, or a stream in the format of tar. And where it comes back from.
+"""Backup targets: a folder or a tar stream.
 
-A folder shares closed segments with the log directory, or with an earlier backup, by hard links where it can. The
-manifest comes last: in a folder once everything else is on the disk.
+A folder hard-links closed segments from the log directory or an earlier backup where it can. The manifest is written
+last; in a folder, after everything else is synced.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ MANIFEST = "moldau-backup.json"
 
 CHUNK = 1 << 20
 
-# Where the kernel does not copy from file to file by itself.
+# Errors that mean copy_file_range is not available here.
 _NO_RANGES = frozenset((errno.EXDEV, errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUPP, errno.EPERM, errno.EBADF))
 
 
 class Target(Protocol):
-    """Takes a backup's files, by their names in it. Everything raises OSError."""
+    """Receives a backup's files by their relative names. All methods raise OSError."""
 
     def add(self, piece: Piece) -> int:
-        """Take a file; its size."""
+        """Add a file and return its size."""
 
     def write(self, name: str, content: bytes) -> None:
-        """Make a file."""
+        """Add a file with this content."""
 
     def finish(self, manifest: bytes) -> None:
-        """Everything is there."""
+        """Write the manifest, which completes the backup."""
 
 
 class FolderTarget:
@@ -44,7 +44,7 @@ class FolderTarget:
 
     def __init__(self, path: str, previous: str | None = None) -> None:
         self.path = path
-        self.copied = 0  # bytes that take new room
+        self.copied = 0  # bytes copied rather than linked
         self._previous = previous
         if previous is not None and not os.path.exists(f"{previous}/{MANIFEST}"):
             raise StorageError(f"{previous} is not a backup: it has no {MANIFEST}")
@@ -57,7 +57,7 @@ class FolderTarget:
         try:
             os.makedirs(path, mode=0o700, exist_ok=True)
         except OSError as error:
-            raise StorageError(f"{path} cannot be made: {error.strerror}") from error
+            raise StorageError(f"{path} cannot be created: {error.strerror}") from error
 
     def add(self, piece: Piece) -> int:
         target = self._place(piece.name)
@@ -72,7 +72,7 @@ class FolderTarget:
                 except OSError:
                     continue  # another file system, or one without links
         copy_file(piece.path, target, size)
-        os.utime(target, ns=(state.st_atime_ns, state.st_mtime_ns))  # by which the next backup knows it again
+        os.utime(target, ns=(state.st_atime_ns, state.st_mtime_ns))  # the next backup recognizes it by this
         self.copied += size
         return size
 
@@ -90,7 +90,7 @@ class FolderTarget:
         files.write_file(f"{self.path}/{MANIFEST}", manifest)
 
     def discard(self) -> None:
-        """It came to nothing: take what is there away."""
+        """Delete an incomplete backup."""
         for name in os.listdir(self.path):
             path = f"{self.path}/{name}"
             shutil.rmtree(path, ignore_errors=True) if os.path.isdir(path) else os.unlink(path)
@@ -103,7 +103,7 @@ class FolderTarget:
         return path
 
     def _earlier(self, piece: Piece, state: os.stat_result) -> str | None:
-        """The same file in the earlier backup: closed segments keep their time."""
+        """The same file in the previous backup, recognized by size and modification time."""
         if self._previous is None:
             return None
         path = f"{self._previous}/{piece.name}"
@@ -115,7 +115,7 @@ class FolderTarget:
 
 
 class _Written:
-    """A stream that fails once: tarfile writes the rest of its buffer when it is thrown away."""
+    """A stream that ignores writes after a failure: tarfile flushes its buffer again when it is collected."""
 
     def __init__(self, stream: IO[bytes]) -> None:
         self._stream: IO[bytes] | None = stream
@@ -132,7 +132,7 @@ class _Written:
 
 
 class TarTarget:
-    """A stream. Its reader has a whole backup when it comes to the manifest."""
+    """A tar stream whose last member is the manifest."""
 
     def __init__(self, stream: IO[bytes]) -> None:
         place = cast(IO[bytes], _Written(stream))
@@ -141,7 +141,7 @@ class TarTarget:
     def add(self, piece: Piece) -> int:
         with open(piece.path, "rb") as file:
             info = self._tar.gettarinfo(arcname=piece.name, fileobj=file)
-            info.type, info.linkname = tarfile.REGTYPE, ""  # it has other names, which the reader does not know
+            info.type, info.linkname = tarfile.REGTYPE, ""  # a hard link, but its other names are not in the archive
             if piece.size is not None:
                 info.size = piece.size
             self._tar.addfile(info, file)
@@ -165,7 +165,9 @@ def copy_file(source: str, target: str, size: int) -> None:
         while left:
             copied = _copy_range(reading.fileno(), writing.fileno(), left)
             if copied == 0:
-                raise StorageError(f"{source} has only {size - left} of {size} bytes: it was cut meanwhile")
+                raise StorageError(
+                    f"{source} has only {size - left} of {size} bytes: it was truncated during the backup"
+                )
             left -= copied
 
 
@@ -184,7 +186,7 @@ def _copy_range(source: int, target: int, size: int) -> int:
 
 
 def tar_files(stream: IO[bytes]) -> Iterator[tuple[str, IO[bytes]]]:
-    """The files of a backup in a stream. Raises StorageError for names that lead out of it."""
+    """The files in a tar stream. Raises StorageError for paths that escape the backup."""
     try:
         with tarfile.open(fileobj=stream, mode="r|*") as tar:
             for info in tar:
@@ -193,7 +195,7 @@ def tar_files(stream: IO[bytes]) -> Iterator[tuple[str, IO[bytes]]]:
                     continue
                 file = tar.extractfile(info) if info.isreg() else None
                 if file is None or info.name.startswith("/") or ".." in parts:
-                    raise StorageError(f"{info.name!r} does not belong into a backup")
+                    raise StorageError(f"{info.name!r} does not belong in a backup")
                 yield "/".join(part for part in parts if part != "."), file
     except tarfile.TarError as error:
-        raise StorageError(f"It is not a whole tar archive: {error}") from error
+        raise StorageError(f"Not a complete tar archive: {error}") from error

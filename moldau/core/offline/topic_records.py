@@ -1,7 +1,7 @@
-"""The records of one topic in data directories and backups, without a broker.
+"""Reads a topic's records from log directories and backups, without a broker.
 
-Of several nodes' directories the copy of a partition that reaches furthest counts. Deleted records, and those of
-transactions that were aborted or did not end, are left out. Nothing is changed; one batch at a time is in memory.
+Of several replicas of a partition, the one with the highest end offset is read. Deleted records and those of aborted or
+open transactions are skipped. Only one batch is in memory at a time.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class _Batch(NamedTuple):
 
 
 def topic_records(topic: str, directories: Sequence[str], complain: Complain) -> Iterator[list[StoredRecord]]:
-    """The records, batch by batch and partition by partition. Raises StorageError where the topic is in none."""
+    """The records, batch by batch and partition by partition. Raises StorageError if the topic is not found."""
     files = OsFiles()
     copies: dict[int, list[_Copy]] = {}
     for root in _roots(directories):
@@ -83,7 +83,7 @@ def topic_records(topic: str, directories: Sequence[str], complain: Complain) ->
 
 
 def _roots(directories: Sequence[str]) -> Iterator[str]:
-    """Log directories: these, and those in a backup of several."""
+    """The given directories, and the numbered log directories of a backup within them."""
     for path in directories:
         yield path
         yield from (f"{path}/{name}" for name in sorted(os.listdir(path)) if name.isdecimal())
@@ -111,7 +111,7 @@ def _committed(files: Files, copy: _Copy, complain: Complain) -> Iterator[list[R
 
 
 def _not_committed(files: Files, copy: _Copy) -> dict[int, list[tuple[int, int]]]:
-    """Where transactions of each producer were aborted, or did not end: the first offset, and the one behind."""
+    """The offset ranges [first, end) of each producer's aborted and open transactions."""
     found: dict[int, list[tuple[int, int]]] = {}
     begun: dict[int, int] = {}
     for header, read in _batches(files, copy, lambda _: None):
@@ -140,7 +140,7 @@ def _batches(files: Files, copy: _Copy, complain: Complain) -> Iterator[_Batch]:
                 yield _Batch(header, partial(_read, files, handle, size, position))
             next_offset = scan.next_offset
             if scan.problem is not None:
-                complain(f"{path}: {scan.problem} (position {scan.position}): its records from there on are left out")
+                complain(f"{path}: {scan.problem} (position {scan.position}): later records in the file are skipped")
         finally:
             files.close(handle)
 

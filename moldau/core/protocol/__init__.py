@@ -1,1 +1,1 @@
-"""Kafka's wire and record formats: declared messages, the codec made from them, batches, compression."""
+"""Kafka's wire and record formats: message declarations, generated codecs, record batches and compression."""

@@ -1,18 +1,17 @@
-"""Record batches, version 2: the only form in which records exist on the wire and on the disk.
+"""Record batches of version 2, the only record format on the wire and on the disk.
 
     base offset     int64    \\
     length          int32     | may be rewritten without a new checksum
     leader epoch    int32     |
     magic           int8 = 2 /
-    crc             uint32   CRC-32C of everything behind it
+    crc             uint32   CRC-32C of everything after it
     attributes      int16    bits 0-2 codec, 3 append time, 4 transactional, 5 control, 6 delete horizon
     last offset delta int32 | base timestamp int64 | max timestamp int64
     producer id     int64 | producer epoch int16 | base sequence int32
-    count           int32    then the records, packed by the codec as one
+    count           int32    then the records, compressed together
 
-`length` counts from the leader epoch on. Inside, every number is a zig-zag varint. Records are read only where a rule
-needs them; what carries batches from clients to the disk and back works on HEADER alone. What never lives here: rules
-of a partition, offsets to assign.
+`length` counts from the leader epoch on. Numbers inside records are zig-zag varints. The broker decodes records only
+where a topic's settings require it; otherwise it works on HEADER alone.
 """
 
 from __future__ import annotations
@@ -29,8 +28,8 @@ from moldau.core.protocol.primitives import Buffer, read_zigzag, read_zigzag64, 
 
 HEADER = struct.Struct(">qiibIhiqqqhii")
 HEADER_SIZE = HEADER.size
-LENGTH_FROM = 12  # `length` counts the bytes behind this position
-CRC_FROM = 21  # the checksum covers the bytes behind this position
+LENGTH_FROM = 12  # `length` counts the bytes from this position on
+CRC_FROM = 21  # the checksum covers the bytes from this position on
 MAGIC = 2
 
 CODEC_MASK = 0x07
@@ -69,7 +68,7 @@ NO_PRODUCER = Producer(-1, -1, -1)
 
 
 class RecordBatch:
-    """A view of one stored batch; nothing is copied and the checksum is not looked at before it is asked for."""
+    """A zero-copy view of one batch. The checksum is verified only by `is_intact`."""
 
     __slots__ = (
         "attributes",
@@ -129,11 +128,11 @@ class RecordBatch:
         if self.magic != MAGIC:
             raise CorruptData(f"a batch has magic {self.magic}, not {MAGIC}")
         if self.length < HEADER_SIZE - LENGTH_FROM or self.size > len(buffer) - position:
-            raise CorruptData(f"a batch of length {self.length} does not fit what holds it")
+            raise CorruptData(f"a batch of length {self.length} does not fit its buffer")
 
     @property
     def size(self) -> int:
-        """All its bytes."""
+        """The total size in bytes."""
         return self.length + LENGTH_FROM
 
     @property
@@ -146,7 +145,7 @@ class RecordBatch:
 
     @property
     def codec(self) -> int:
-        """The number of its codec, see `compression`."""
+        """The id of its compression codec."""
         return self.attributes & CODEC_MASK
 
     @property
@@ -170,7 +169,7 @@ class RecordBatch:
         return checksum(self.data()[CRC_FROM:]) == self.crc
 
     def records(self, max_bytes: int = codecs.MAX_DECOMPRESSED) -> Iterator[Record]:
-        """Its records, unpacked to `max_bytes` at most. Raises CorruptData where one is broken."""
+        """Its records, decompressed to at most `max_bytes`. Raises CorruptData for a malformed record."""
         packed = bytes(self.data()[HEADER_SIZE:])
         data = codecs.decompress(self.codec, packed, max_bytes) if self.codec else packed
         if self.count < 0 or self.count * _LEAST_RECORD > len(data):
@@ -186,7 +185,7 @@ class RecordBatch:
                 raise CorruptData("a record is longer than its batch") from None
             yield record
         if position != len(data):
-            raise CorruptData("a batch holds more than its records")
+            raise CorruptData("a batch has bytes after its last record")
 
     def _record(self, data: bytes, position: int) -> tuple[Record, int]:
         length, position = read_zigzag(data, position)
@@ -203,7 +202,7 @@ class RecordBatch:
         if count:
             headers, position = _headers(data, position, count)
         if position != stop:
-            raise CorruptData("a record has another length than it says")
+            raise CorruptData("a record does not match its declared length")
         timestamp = self.max_timestamp if self.is_append_time else self.base_timestamp + timestamp_delta
         return Record(self.base_offset + offset_delta, timestamp, key, value, headers), stop
 
@@ -237,9 +236,9 @@ def checksum(data: Buffer) -> int:
 
 
 def read_batches(buffer: Buffer, *, cut_tail: bool = False, verify: bool = True) -> Iterator[RecordBatch]:
-    """The batches that stand one behind the other in a buffer.
+    """Iterate over consecutive batches in a buffer.
 
-    With `cut_tail` (the answer to a Fetch) a last batch that is not whole ends the iteration; else it is corrupt.
+    A partial last batch ends the iteration with `cut_tail` (for Fetch responses), and is corrupt without it.
     """
     position = 0
     while position < len(buffer):
@@ -265,7 +264,7 @@ def build_batch(
 ) -> bytes:
     """One batch of records whose absolute offsets ascend from `base_offset`; CreateTime timestamps."""
     if not records:
-        raise InvariantBroken("a batch has records")
+        raise InvariantBroken("a batch needs at least one record")
     base_timestamp = records[0].timestamp
     parts: list[bytes] = []
     for record in records:
@@ -300,7 +299,7 @@ def pack_batch(
     transactional: bool = False,
     control: bool = False,
 ) -> bytes:
-    """One batch of `count` records that are written already. All have one time and no gaps, unless it is said."""
+    """One batch of `count` encoded records. By default they have one timestamp and consecutive offsets."""
     codec = codecs.by_name(compression)
     data = codec.compress(records)
     head = HEADER.pack(

@@ -1,12 +1,12 @@
-"""Decoders and encoders of declared messages, made at first use and kept.
+"""Decoders and encoders of declared messages, generated at first use and cached.
 
-    decoder(cls, version)(buffer, start, end) -> (message, position behind it)
+    decoder(cls, version)(buffer, start, end) -> (message, end position)
     encoder(cls, version)(message) -> bytes
     chunk_encoder(cls, version)(message) -> list of bytes and of the `records` objects that are not bytes-like
 
-Decoding raises CorruptData for anything malformed and accepts bytes behind the message (Kafka does); invalid UTF-8
-becomes U+FFFD. Encoding raises CannotEncode where a value does not fit the version, and TypeError for `records` that
-only `chunk_encoder` can carry. `records` decode to a memoryview of the buffer, valid as long as the buffer is.
+Decoding raises CorruptData for malformed input and, like Kafka, accepts trailing bytes. Invalid UTF-8 becomes U+FFFD.
+Encoding raises CannotEncode if a value does not fit the version, and TypeError for `records` that only `chunk_encoder`
+can carry. `records` decode to a memoryview that is valid as long as the buffer is.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def encoder(cls: type[T], version: int) -> Callable[[T], bytes]:
 
 
 def chunk_encoder(cls: type[T], version: int) -> Callable[[T], list[Any]]:
-    """Writes one message as chunks: `records` that are not bytes-like (file slices) stand by themselves, unread."""
+    """Writes one message as chunks. `records` that are file slices become separate chunks and are not read."""
     return cast("Callable[[T], list[Any]]", _encoder(cast(Hashable, cls), version, chunks=True))
 
 
@@ -51,7 +51,7 @@ def _decoder(cls: Any, version: int) -> Callable[..., Any]:
 
 @cache
 def _careful_decoder(cls: Any, version: int) -> Callable[..., Any]:
-    # Only for what the fast decoder hands over: large frames, invalid UTF-8.
+    # The fast decoder's fallback for large frames and invalid UTF-8.
     return DecoderSource(cls, version).make()
 
 

@@ -1,15 +1,15 @@
-"""Makes the source of a decoder from a declaration, for one version.
+"""Generates the Python source of a decoder for one version of a declared message.
 
-The source is one flat function: neighbouring fixed-size fields, together with the first byte of the length behind
-them, are read by one struct; nested structs and arrays are inlined; objects are built by position. It trusts nothing:
-a count is checked against the bytes that are left (times the smallest size of an item) before its list is made, and
-lengths need no check of their own. Slices clamp, every read past the buffer raises IndexError or struct.error, and a
-position beyond `end` is refused last, before anything is handed out.
+The source is one flat function. Adjacent fixed-size fields and the first byte of a following length are read by one
+struct, nested structs and arrays are inlined, and objects are built positionally. Input is untrusted: an array's count
+times its minimum item size is checked against the remaining bytes before the list is created. Lengths need no check:
+slices clamp, reads past the buffer raise IndexError or struct.error, and a position beyond `end` is rejected before the
+result is returned.
 
-There are two decoders of a message. The careful one reads invalid UTF-8, and counts the items of all arrays of a
-request; the fast one hands over to it at an invalid string, and where a request could have many items.
+Each message has two decoders. The careful one accepts invalid UTF-8 and limits the total number of array items in a
+request. The fast one falls back to it for an invalid string or a request that could have many items.
 
-Messages without `records` are copied to `bytes` first: that is cheaper than reading fields through a memoryview.
+Messages without `records` are first copied to `bytes`, which is cheaper than reading through a memoryview.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ compact_text_readers = cache(primitives.compact_text_readers)
 
 
 def smallest(fields: tuple[Field, ...], version: int, flexible: bool) -> int:
-    """The least bytes that a struct of these fields takes at `version`."""
+    """The minimum encoded size of a struct with these fields at `version`."""
     size = 1 if flexible else 0
     for field in fields:
         if field.versions.covers(version) and not field.tagged.covers(version):
@@ -91,7 +91,7 @@ class DecoderSource:
     """Collects the lines of one decoder. `pending` is the run of fixed-size reads not yet written out."""
 
     def __init__(self, cls: type[Any], version: int, careful: Decoder | None = None) -> None:
-        """Of the fast decoder, which hands over to `careful`; without one, of the careful decoder itself."""
+        """The fast decoder with `careful` as its fallback; without `careful`, the careful decoder itself."""
         schema = schema_of(cls)
         self.version = version
         self.flexible = schema.flexible.covers(version)
@@ -205,7 +205,7 @@ class DecoderSource:
     # --- structs
 
     def _struct(self, cls: type[Any]) -> str:
-        """Writes the reads of one struct; gives the expression that builds it."""
+        """Writes the reads of one struct and returns the expression that builds it."""
         schema = schema_of(cls)
         self.names[cls.__name__] = cls
         arguments: list[str] = []
@@ -260,14 +260,14 @@ class DecoderSource:
         self._write(f"{size}, p = uvarint(buf, p)")
         self._write(f"{stop} = p + {size}")
         self._write(f"if {stop} > end:")
-        self._write(f'    raise CorruptData("a tagged field of {name} is longer than what holds it")')
+        self._write(f'    raise CorruptData("a tagged field of {name} extends past the end of the message")')
         for index, (field, target) in enumerate(tagged):
             self._write(f"{'elif' if index else 'if'} {tag} == {field.tag}:")
             self.depth += 1
             self._value(field, target)
             self._flush()
             self._write(f"if p != {stop}:")
-            self._write(f'    raise CorruptData("{name}.{field.name} has another size than its tag says")')
+            self._write(f'    raise CorruptData("{name}.{field.name} does not match the size in its tag")')
             self.depth -= 1
         self._write("else:")
         self._write(f"    p = {stop}")
@@ -301,7 +301,7 @@ class DecoderSource:
         self.depth -= 1
 
     def _sized(self, field: Field, target: str, nullable: bool) -> None:
-        """A value behind a length: compact lengths are one more than the length, 0 is null; classic ones are -1."""
+        """A length-prefixed value. A compact prefix is the length plus one, 0 for null; a classic null is -1."""
         length = self._local("n")
         if not self.flexible:
             self._fixed(_CLASSIC_PREFIX[field.type], length)
@@ -351,7 +351,7 @@ class DecoderSource:
         self._write(f"        {length}, p = length_tail(buf, p, {length})")
 
     def _compact_text(self, field: Field, target: str, length: str, nullable: bool) -> None:
-        """Short strings are read with their length byte passed over; all others by a call."""
+        """Short strings are read inline, skipping their length byte; all others by a call."""
         self._fixed("B", length)
         self._flush(held=1)
         if self.views:
@@ -394,7 +394,7 @@ class DecoderSource:
         self._write(f"p = {stop}")
 
     def _array(self, field: Field, target: str, count: str) -> None:
-        """Items as many as `count` says (compact: one less), if there are bytes for them."""
+        """Reads `count` items (one less if compact), after checking that enough bytes remain."""
         item = field.item
         assert item is not None
         least = _smallest_value(item, self.version, self.flexible)
@@ -409,7 +409,7 @@ class DecoderSource:
             self._refuse(f"{need} > end - p + {least}", f"{field.name} has more items than bytes")
         if self.counted:
             self._write(f"left -= {count}")
-            self._refuse("left < 0", "too many items in all")
+            self._refuse("left < 0", "too many array items in total")
         if item.type in FIXED and item.type not in ("bool", "uuid"):
             if self.flexible:
                 self._write(f"{count} -= 1")

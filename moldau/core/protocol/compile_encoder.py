@@ -1,10 +1,9 @@
-"""Makes the source of an encoder from a declaration, for one version.
+"""Generates the Python source of an encoder for one version of a declared message.
 
-The source is one flat function that collects pieces and joins them once. Neighbouring fixed-size fields are written by
-one struct, together with the length behind them when it fits one byte (nearly always); short strings come encoded from
-a cache. A field that the version does
-not have is dropped if it is ignorable or at its default, else the encoder raises CannotEncode. Tagged fields are
-written in the order of their tags, and only if they differ from their default.
+The source is one flat function that collects pieces and joins them once. Adjacent fixed-size fields are written by one
+struct, together with a following length that fits one byte. Short strings come from a cache. A field that the version
+lacks is dropped if it is ignorable or has its default; otherwise the encoder raises CannotEncode. Tagged fields are
+written in tag order, and only if they differ from their default.
 """
 
 from __future__ import annotations
@@ -111,7 +110,7 @@ class EncoderSource:
         self.pending.append((code, value))
 
     def _packed(self, *more: tuple[str, str]) -> str:
-        """The expression that packs what is pending, and `more` behind it. Nothing is taken away."""
+        """The expression that packs the pending fields followed by `more`. They stay pending."""
         run = [*self.pending, *more]
         codes = "".join(code for code, _ in run)
         values = ", ".join(value for _, value in run if value)
@@ -129,7 +128,7 @@ class EncoderSource:
             self.pending = []
 
     def _length(self, length: str) -> None:
-        """Writes the length of a value (compact: plus one) behind what is pending."""
+        """Writes the pending fields, then the length of a value (plus one if compact)."""
         if not self.flexible:
             self._fixed("i", length)
             self._flush()
@@ -316,7 +315,7 @@ class EncoderSource:
         self.depth -= 1
 
     def _octets(self, field: Field, source: str) -> None:
-        """Bytes and records: a length, and what it counts."""
+        """Bytes and records: a length prefix, then the content."""
         value, length = self._local("b"), self._local("n")
         self._write(f"{value} = {source}")
         deeper = self._unless_null(field, value)

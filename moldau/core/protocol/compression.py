@@ -1,6 +1,6 @@
-"""The codecs of record batches behind one table: none, gzip, snappy (in xerial's framing), lz4 frames, zstd.
+"""The compression codecs of record batches: none, gzip, snappy (xerial framing), lz4 frames and zstd.
 
-Decompression never makes more than the caller's bound, whatever the input claims. What never lives here: batches.
+Decompression never produces more than the caller's limit, whatever the input claims.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import cramjam
 from moldau.core.base.errors import CorruptData, InvariantBroken
 from moldau.core.protocol.primitives import Buffer
 
-# What one batch may become at most, unless the caller knows better.
+# The default limit on the decompressed size of a batch.
 MAX_DECOMPRESSED = 64 << 20
 
 LZ4_FAST = 0  # the form that Kafka's clients and brokers use unless a level is asked for; cramjam's own is slower
@@ -35,20 +35,20 @@ class Codec(NamedTuple):
 
 
 def decompress(number: int, data: Buffer, max_bytes: int = MAX_DECOMPRESSED) -> bytes:
-    """The bytes behind `data`. Raises CorruptData if it is broken, TooLarge beyond `max_bytes`."""
+    """Raises CorruptData for malformed data, DecompressedSizeExceeded above `max_bytes`."""
     codec = BY_NUMBER.get(number)
     if codec is None:
-        raise CorruptData(f"no codec has the number {number}")
+        raise CorruptData(f"unknown compression codec {number}")
     return codec.decompress(data if isinstance(data, bytes) else bytes(data), max_bytes)
 
 
 def compress(name: str, data: bytes) -> bytes:
-    """`data` packed by the codec of that name ("none", "gzip", "snappy", "lz4", "zstd")."""
+    """Compress with the named codec ("none", "gzip", "snappy", "lz4", "zstd")."""
     return by_name(name).compress(data)
 
 
 def compress_at(name: str, level: int | None, data: bytes) -> bytes:
-    """`data` packed by the codec of that name at a level; None is the codec's usual one. Snappy has no levels."""
+    """Compress with the named codec at `level`, or at its default level for None. Snappy has no levels."""
     if level is not None:
         if name == "gzip":
             return gzip.compress(data, compresslevel=level, mtime=0)
@@ -63,16 +63,16 @@ def by_name(name: str) -> Codec:
     """The codec of a config's name. Raises InvariantBroken: names are checked where configs are read."""
     codec = _BY_NAME.get(name)
     if codec is None:
-        raise InvariantBroken(f"no codec has the name {name}")
+        raise InvariantBroken(f"unknown compression codec {name}")
     return codec
 
 
 class TooLarge(CorruptData):
-    """Data that unpacks to more than the caller allowed."""
+    """The decompressed data exceeds the caller's limit."""
 
 
 def _too_large(max_bytes: int) -> TooLarge:
-    return TooLarge(f"compressed data unpacks to more than {max_bytes} bytes")
+    return TooLarge(f"compressed data expands to more than {max_bytes} bytes")
 
 
 # --- none
@@ -161,11 +161,11 @@ def _unsnappy_block(block: bytes, room: int, max_bytes: int) -> bytes:
         raise CorruptData(f"broken snappy data: {error}") from None
 
 
-# --- lz4 and zstd: frames, unpacked into an output that grows to the bound and no further
+# --- lz4 and zstd: frames, decompressed into a buffer that grows up to the limit
 
 
 def _lz4(data: bytes, level: int = LZ4_FAST) -> bytes:
-    # Kafka's reader wants blocks that stand by themselves, and ignores a checksum of the content.
+    # Kafka's reader needs independent blocks and ignores the content checksum.
     packer = cramjam.lz4.Compressor(level=level, content_checksum=False, block_linked=False)
     packer.compress(data)
     return bytes(packer.finish())

@@ -1,10 +1,10 @@
-"""The outside of requests and responses: sizes and headers. What never lives here: bodies.
+"""The size prefix and headers of requests and responses.
 
     request    int32 size | int16 api key | int16 api version | int32 correlation id | client id | tags | body
     response   int32 size | int32 correlation id | tags | body
 
-The client id is a classic nullable string in every header version. Tags are there only in flexible headers (see
-`registry.Api` for which versions those are). The session reads size and HEAD itself: they come first in every version.
+The client id is a classic nullable string in every header version. Only flexible headers have tags (see `ApiSpec`). The
+session reads the size and HEAD itself, as they come first in every version.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _NOTHING = struct.Struct("0s").unpack_from
 
 
 def parse_request_header(buffer: Buffer, start: int, end: int, flexible: bool) -> tuple[str | None, int]:
-    """The client id and where the body starts. `start` is at the api key, behind the size. Raises CorruptData."""
+    """The client id and the start of the body. `start` is at the API key, after the size. Raises CorruptData."""
     start += HEAD.size
     try:
         length = buffer[start + 1]
@@ -54,13 +54,13 @@ def parse_request_header(buffer: Buffer, start: int, end: int, flexible: bool) -
 
 
 class HeaderReader:
-    """Reads the headers of one connection: its client id is nearly always the one of the request before."""
+    """Reads the request headers of one connection, caching the client id, which rarely changes."""
 
     __slots__ = ("_known", "client_id")
 
     def __init__(self) -> None:
         self.client_id: str | None = None
-        # For classic and flexible headers: a reader, what it reads if nothing has changed, the size of the header.
+        # For classic and flexible headers: a reader, the expected bytes, and the size of the header.
         self._known: list[tuple[Callable[..., tuple[bytes]], bytes | None, int]] = [(_NOTHING, None, 0)] * 2
 
     def body_start(self, buffer: Buffer, start: int, end: int, flexible: bool) -> int:
@@ -75,7 +75,7 @@ class HeaderReader:
         size = body - start
         layout = struct.Struct(f"{HEAD.size}x{size - HEAD.size}s")
         known = bytes(buffer[start + HEAD.size : body])
-        # The other form may have been read with another client id: then it is to be parsed again.
+        # The other header form may have cached a different client id, so reset it.
         self._known = [(_NOTHING, None, 0)] * 2
         self._known[flexible] = (layout.unpack_from, known, size)
         return body
@@ -121,11 +121,11 @@ def response_chunks(correlation_id: int, chunks: list[Any], flexible: bool) -> l
 
 
 def parse_response_header(buffer: Buffer, correlation_id: int, flexible: bool) -> int:
-    """Where the body of a response starts (its size is taken off). Raises CorruptData, also for another request's."""
+    """The start of the body in a response without its size. Raises CorruptData, also for a wrong correlation id."""
     try:
         (found,) = SIZE.unpack_from(buffer, 0)
         if found != correlation_id:
-            raise CorruptData(f"an answer to request {found}, expected was {correlation_id}")
+            raise CorruptData(f"a response has correlation id {found}, expected {correlation_id}")
         position = SIZE.size
         if flexible:
             tags = buffer[position]

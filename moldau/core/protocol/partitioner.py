@@ -1,6 +1,6 @@
-"""Which partition a key belongs to, as Java's clients and Kafka Streams have it: murmur2 of its bytes.
+"""Kafka's default partitioner: murmur2 of the key, as in the Java clients and Kafka Streams.
 
-librdkafka calls this `partitioner=murmur2_random` (keys that are null go anywhere).
+librdkafka calls it `partitioner=murmur2_random` (null keys go to any partition).
 """
 
 from __future__ import annotations
@@ -28,5 +28,4 @@ def murmur2(data: bytes) -> int:
 
 
 def partition_of(key: bytes, partitions: int) -> int:
-    """The partition of `key` in a topic with so many."""
     return (murmur2(key) & _POSITIVE) % partitions if partitions > 1 else 0

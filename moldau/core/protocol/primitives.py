@@ -1,8 +1,8 @@
-"""Variable-length integers and what generated codecs call when their short path does not fit.
+"""Varints, and the slow-path helpers of the generated codecs.
 
-Unsigned varints carry lengths and tags of messages; zig-zag varints carry everything inside a record. Readers take a
-buffer and a position and return a value and the next position. They raise CorruptData for a varint that is too long
-and IndexError past the end of the buffer, which the codecs translate. What never lives here: knowledge of a message.
+Unsigned varints encode the lengths and tags of messages; zig-zag varints encode the numbers inside records. Readers
+take a buffer and a position and return the value and the next position. They raise CorruptData for an overlong varint,
+and IndexError past the end of the buffer, which the codecs translate.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from moldau.core.base.errors import CorruptData
 Buffer = bytes | bytearray | memoryview
 
 MAX_ARRAY = 1_000_000
-# Of all arrays of one request together. What a few bytes of wire become in memory is bounded, too (about 25 MB), and
-# so is the time: a name takes 3 to 5 us from its decoding until its answer is encoded, whatever is asked.
+# The limit for all arrays of one request together. It bounds the decoded size (about 25 MB) and the time: each name
+# takes 3 to 5 us from decoding to the encoded response.
 MAX_ITEMS = 150_000
 MAX_TAGS = 10_000
 MAX_STRING = 32_767
@@ -26,7 +26,7 @@ _VARINT_BYTES = 5
 _VARLONG_BYTES = 10
 _SIGN = 1 << 31
 
-# The one-byte varints, looked up instead of made.
+# All one-byte varints.
 BYTES = tuple(bytes((n,)) for n in range(128))
 
 
@@ -43,7 +43,7 @@ def uvarint(value: int) -> bytes:
 
 
 class TextCache(dict[str, bytes]):
-    """Encoded strings, their lengths before them, by text: names of topics and hosts come again and again."""
+    """Caches length-prefixed encodings of short strings, since topic and host names repeat."""
 
     MOST = 4096
     LONGEST = 64
@@ -54,7 +54,7 @@ class TextCache(dict[str, bytes]):
         self.errors = errors
 
     def __missing__(self, text: str) -> bytes:
-        """Raises ValueError for a string longer than Kafka allows, AttributeError for what is no string."""
+        """Raises ValueError for a string longer than Kafka allows, AttributeError for a non-string."""
         octets = text.encode("utf-8", self.errors)
         if len(octets) > MAX_STRING:
             raise ValueError(f"a string of {len(octets)} bytes is too long")
@@ -107,7 +107,7 @@ def array_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
 
 
 def long_text(buffer: Buffer, position: int, first: int) -> tuple[str | None, int]:
-    """A compact string whose length begins with `first` at `position`: what the short path does not read."""
+    """The slow path for a compact string whose length starts with the byte `first` at `position`."""
     octets, position = _text_octets(buffer, position, first)
     return (None if octets is None else str(octets, "utf-8")), position
 
@@ -146,7 +146,7 @@ def read_zigzag64(buffer: Buffer, position: int) -> tuple[int, int]:
 
 
 def skip_tags(buffer: Buffer, position: int, first: int, end: int) -> int:
-    """Skips the tagged fields of a section whose count starts with the byte `first`; gives the position behind them."""
+    """Skips a tagged-field section whose count starts with the byte `first`, and returns its end."""
     count = first
     if count > 127:
         count, position = uvarint_tail(buffer, position, first)
@@ -157,30 +157,30 @@ def skip_tags(buffer: Buffer, position: int, first: int, end: int) -> int:
         size, position = read_uvarint(buffer, position)
         position += size
         if position > end:
-            raise CorruptData("a tagged field is longer than what holds it")
+            raise CorruptData("a tagged field extends past the end of the message")
     return position
 
 
-# Short arrays of numbers are read and written by a ready struct per length.
+# Arrays of numbers below this length use one precompiled struct per length.
 READY = 64
 
 
 def number_readers(code: str) -> tuple[Callable[[Buffer, int], tuple[int, ...]], ...]:
-    """`unpack_from` for 0 to READY - 1 big-endian numbers of struct's format `code`."""
+    """`unpack_from` for each short count of big-endian numbers in the struct format `code`."""
     return tuple(struct.Struct(f">{n}{code}").unpack_from for n in range(READY))
 
 
 def text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
-    """`unpack_from` for 0 to READY - 1 raw bytes."""
+    """`unpack_from` for each short count of raw bytes."""
     return cast("tuple[Callable[[Buffer, int], tuple[bytes]], ...]", number_readers("s"))
 
 
 def compact_text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
-    """`unpack_from` for compact strings by their length byte (1 to READY - 1), which is passed over."""
+    """`unpack_from` for short compact strings, indexed by their length byte, which is skipped."""
     layouts = (struct.Struct(f">x{max(0, n - 1)}s") for n in range(READY))
     return cast("tuple[Callable[[Buffer, int], tuple[bytes]], ...]", tuple(layout.unpack_from for layout in layouts))
 
 
 def number_writers(code: str) -> tuple[Callable[..., bytes], ...]:
-    """`pack` for 0 to READY - 1 big-endian numbers of struct's format `code`."""
+    """`pack` for each short count of big-endian numbers in the struct format `code`."""
     return tuple(struct.Struct(f">{n}{code}").pack for n in range(READY))

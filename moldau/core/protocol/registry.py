@@ -1,6 +1,6 @@
-"""Every API we have messages of, by key: versions and header forms, read from the declarations.
+"""The table of declared APIs by key, with their versions and header forms (Kafka's ApiKeys).
 
-What is served is decided elsewhere (by the handlers that are registered); this table says what can be spoken.
+Which of them a broker supports is decided by its registered handlers.
 """
 
 from __future__ import annotations
@@ -90,16 +90,16 @@ NEVER_FLEXIBLE = MAX_VERSION + 1
 
 
 class ListenerKind(Enum):
-    """Who listens: brokers for clients and each other, controllers for brokers and each other."""
+    """The kind of node that a listener belongs to."""
 
     BROKER = "broker"
     CONTROLLER = "controller"
 
 
 class Api(NamedTuple):
-    """One API: its messages, the versions we speak, and from which version on they are flexible.
+    """One API: its messages, its version range, and its first flexible version.
 
-    `listeners`: where Kafka serves it. `forwarded`: a broker hands the request on to the active controller.
+    `listeners`: where Kafka accepts it. `forwarded`: a broker forwards it to the active controller.
     """
 
     key: int
@@ -117,15 +117,15 @@ class Api(NamedTuple):
         return self.min_version <= version <= self.max_version
 
     def flexible_request(self, version: int) -> bool:
-        """Whether the header of a request of `version` has a tag section. True for what we do not speak yet, too."""
+        """Whether the request header has tagged fields. Also true for versions above the supported range."""
         return version >= self.flexible_since
 
     def flexible_response(self, version: int) -> bool:
-        """Whether the header of a response has one. ApiVersions never does: its reader may not know the version."""
+        """Whether the response header has tagged fields. Never for ApiVersions: the client may not know the version."""
         return version >= self.flexible_since and self.key != API_VERSIONS_KEY
 
 
-# Old librdkafka takes the absence of Produce 0 for a broker without gzip, snappy and lz4: it is advertised, not served.
+# Produce v0 is advertised but not supported: without it, old librdkafka disables gzip, snappy and lz4.
 _ADVERTISED_MIN = {0: 0}
 # Declared, but marked unstable by Kafka 4.3.
 _STABLE_MAX = {22: 5}

@@ -1,7 +1,7 @@
-"""How a message is declared: once, as a typed class whose fields say type, versions, default and meaning.
+"""How a message is declared: once, as a typed class whose fields give type, versions and default.
 
-A declaration is data. The codec (`codec.py`) is made from it at first use, the version table (`registry.py`) is read
-from it, and a test compares it with the JSON definitions that Apache Kafka ships. What never lives here: bytes.
+The codecs and the API table are derived from the declarations, and a test compares them with Apache Kafka's JSON
+definitions.
 
     @struct
     class TopicProduceData:
@@ -12,10 +12,10 @@ from it, and a test compares it with the JSON definitions that Apache Kafka ship
     @message("request", 0, "3-13", flexible="9+")
     class ProduceRequest: ...
 
-Version ranges are Kafka's texts: "3", "3+", "3-7", "none"; "0+" (the default) means every valid version. To a type
-checker a declared class is a dataclass. It is made as a `msgspec.Struct`: constructed in C, by position or keyword, in
-a third of a slotted dataclass's time, and declared in a tenth of it. Every field has a default, so constructors take
-what differs. A struct that stands alone in a field is frozen: one default instance is shared by all messages.
+Version ranges use Kafka's syntax: "3", "3+", "3-7", "none"; the default is "0+". A type checker sees a dataclass, but
+the class is a `msgspec.Struct`: three times faster to construct than a slotted dataclass and ten times faster to
+declare. Every field has a default. A struct that is nested directly is frozen, because all messages share one default
+instance.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def parse_versions(text: str) -> Versions:
 
 
 class _Unset:
-    """The default was not given: the type's own default holds."""
+    """No default was given, so the type's default applies."""
 
 
 UNSET = _Unset()
@@ -77,13 +77,13 @@ _TYPE_DEFAULTS: dict[str, Any] = {
 
 
 class More(TypedDict, total=False):
-    """What every field helper takes beside its versions."""
+    """The keyword options of every field helper."""
 
     nullable: str  # the versions in which null is a value
     default: Any
     tag: int  # a tagged field of the versions `tagged` (else of all its versions)
     tagged: str
-    ignorable: bool  # dropped in silence when a version without it is encoded
+    ignorable: bool  # silently dropped when encoding a version without it
     entity: EntityType
 
 
@@ -147,7 +147,7 @@ class Schema(NamedTuple):
 
 
 def schema_of(cls: type[Any]) -> Schema:
-    """The schema behind a declared class. Raises InvariantBroken for any other."""
+    """The spec of a declared class. Raises InvariantBroken for any other class."""
     schema = cls.__dict__.get("__schema__")
     if not isinstance(schema, Schema):
         raise InvariantBroken(f"{cls.__name__} is not a declared message or struct")
@@ -155,7 +155,7 @@ def schema_of(cls: type[Any]) -> Schema:
 
 
 # --- fields -----------------------------------------------------------------------------------------------------
-# The helpers return the Field, typed as the value it declares: to a type checker it reads as that field's default.
+# The helpers return a FieldSpec, typed as the value it declares: to a type checker it reads as that field's default.
 
 
 def int8(versions: str = "0+", **more: Unpack[More]) -> int:
@@ -241,7 +241,7 @@ def array(item: Any, versions: str = "0+", **more: Unpack[More]) -> Any:
 def message(
     kind: MessageKind, key: int, versions: str, *, flexible: str = "none", name: str | None = None
 ) -> Callable[[type[T]], type[T]]:
-    """Declares a message that stands by itself. `key` is its API key or record type (-1: none)."""
+    """Declares a top-level message. `key` is its API key or record type (-1: none)."""
 
     def declare(cls: type[T]) -> type[T]:
         return _declare(cls, kind, key, parse_versions(versions), parse_versions(flexible), name, frozen=False)

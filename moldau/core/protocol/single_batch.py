@@ -1,8 +1,8 @@
-"""A Produce of one batch, as nearly every one of a client without much to send: read and answered by one struct each.
+"""Fast path for a Produce request with a single batch: one struct reads it and one writes the response.
 
-What `codec` makes reads and builds four nested objects for it, and as many for its answer: a quarter of the processor's
-time that such a request takes. Whatever looks otherwise on the wire (more topics or partitions, a transactional id,
-tags, long names) is left to the codec, and so is every malformed one. Flexible versions only (9 and later).
+The generic codec builds four nested objects for the request and four for the response, a quarter of such a request's
+CPU time. Everything else (more topics or partitions, a transactional id, tags, long names, malformed input) falls back
+to it. Flexible versions only (9 and later).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from moldau.core.protocol.primitives import READY, Buffer
 SINCE = 9  # the first flexible version
 IDS_SINCE = 13
 ID_BYTES = 16
-NAME_AT = 8  # behind transactional id, acks, timeout and the count of topics
+NAME_AT = 8  # after the transactional id, acks, timeout and topic count
 ONE = 2  # a compact count of one
 TAGS = bytes(3)  # of partition, topic and request: none
 
@@ -36,7 +36,7 @@ class SingleBatch(msgspec.Struct, gc=False):
     records: Any  # a memoryview of the input, as in `ProduceRequest`
 
     def whole(self) -> ProduceRequest:
-        """The same as the codec reads it."""
+        """The equivalent ProduceRequest."""
         parts = [PartitionProduceData(self.index, self.records)]
         named = (
             TopicProduceData(self.topic, bytes(ID_BYTES), parts)
@@ -51,14 +51,14 @@ _BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n 
 _BY_ID = struct.Struct(f">bhib{ID_BYTES}sbiBB").unpack_from
 _TAGS = struct.Struct(f"{len(TAGS)}s").unpack_from
 
-# Of answers: topics, length of the name, name, partitions, index, error, base offset, time, log start, record errors;
-# all that follows is nothing.
+# Responses: topics, name length, name, partitions, index, error, base offset, append time, log start offset, record
+# errors; the remaining fields are zero.
 _NAMED = tuple(struct.Struct(f">BB{n}sBihqqqB8x").pack for n in range(READY))
 _WITH_ID = struct.Struct(f">B{ID_BYTES}sBihqqqB8x").pack
 
 
 def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
-    """Reads a `SingleBatch`, or what the codec makes of anything else."""
+    """A decoder that returns a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
     whole: Decoder = codec.decoder(ProduceRequest, version)
     if version < SINCE:
         return whole
@@ -98,7 +98,7 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
 
 
 def appended(single: SingleBatch, base_offset: int, append_time_ms: int, log_start_offset: int) -> bytes:
-    """The answer to a batch that is in the log, as the codec writes it."""
+    """The encoded response for an appended batch, identical to the generic codec's."""
     key = single.key
     if single.topic:
         size = len(key)

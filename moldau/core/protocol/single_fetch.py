@@ -1,9 +1,8 @@
-"""A Fetch of a follower that names one partition, and an answer that holds one: read and written by one struct each.
+"""Fast path for a follower's Fetch of a single partition: one struct each for the request and the response.
 
-So it is nearly always while one partition is written to: the follower names the position behind the last records, and
-gets the next ones. `codec` would make five nested objects of the request, and as many of the answer. Whatever looks
-otherwise on the wire is left to the codec, and so is every malformed one. Versions from 15 on, where the follower names
-itself in a tag.
+This is the usual Fetch while only one partition is written to. The generic codec would build five nested objects in
+each direction. Everything else, including malformed input, falls back to it. Versions 15 and later only, where a tagged
+field identifies the follower.
 """
 
 from __future__ import annotations
@@ -28,15 +27,15 @@ from moldau.core.protocol.primitives import Buffer, uvarint
 SINCE = 15
 ONE = 2  # a compact count of one
 
-# Waits, sizes, isolation, session; one topic; one partition; what follows it (`_BEHIND`); the follower; no more tags.
+# Wait, sizes, isolation, session; one topic; one partition; the fixed trailer; the follower; no more tags.
 _ASKED = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
 # Tags of partition and topic: none. Forgotten topics, rack: none. One tag: the first, of 13 bytes.
 _BEHIND = b"\0\0\1\1\1\1\x0d"
 _pack_asked = _ASKED.pack
-NOBODY, NOWHERE = ReplicaState(), FetchPartition()  # with the values that are not written
+NOBODY, NOWHERE = ReplicaState(), FetchPartition()  # defaults, which are not encoded
 # Throttle time, error, session; one topic; one partition: index, error, offsets, no transactions, no other replica.
 _ANSWER = struct.Struct(">ihiB16sBihqqqBi").pack
-_TAGS = bytes(3)  # of partition, topic and answer: none
+_TAGS = bytes(3)  # no tags for the partition, the topic and the response
 
 
 class SingleFetch(msgspec.Struct, gc=False):
@@ -54,7 +53,7 @@ class SingleFetch(msgspec.Struct, gc=False):
     metered: bool = False  # what it reads counts against a quota
 
     def whole(self) -> FetchRequest:
-        """The same as the codec reads it."""
+        """The equivalent FetchRequest."""
         return FetchRequest(
             replica_state=ReplicaState(self.follower, self.follower_epoch),
             max_wait_ms=self.max_wait_ms,
@@ -67,7 +66,7 @@ class SingleFetch(msgspec.Struct, gc=False):
 
 
 class SingleFetched(msgspec.Struct, gc=False):
-    """An answer with records of one partition, encoded already."""
+    """An encoded response with the records of one partition."""
 
     topic_id: bytes
     sent: int  # bytes of records
@@ -75,7 +74,7 @@ class SingleFetched(msgspec.Struct, gc=False):
 
 
 def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
-    """Reads a `SingleFetch`, or what the codec makes of anything else."""
+    """A decoder that returns a `SinglePartitionFetch` if possible, and otherwise a FetchRequest."""
     whole: Decoder = codec.decoder(FetchRequest, version)
     if version < SINCE:
         return whole
@@ -126,7 +125,7 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
 
 
 def encoder(version: int) -> Callable[[FetchRequest], bytes]:
-    """Writes a request, as the codec does."""
+    """A request encoder with the same output as the generic codec."""
     whole = codec.encoder(FetchRequest, version)
     if version < SINCE:
         return whole
@@ -177,17 +176,14 @@ def fetched(
     watermarks: tuple[int, int, int],
     records: Sequence[Buffer],
 ) -> SingleFetched:
-    """An answer to a follower. `watermarks`: high watermark, last stable offset, log start offset.
-
-    `records` come in pieces.
-    """
+    """Encode a response to a follower. `watermarks` is (high watermark, last stable offset, log start offset)."""
     size = sum(map(len, records))
     head = _ANSWER(0, 0, session_id, ONE, topic_id, ONE, index, 0, *watermarks, 0, -1)
     return SingleFetched(topic_id, size, b"".join((head, uvarint(size + 1), *records, _TAGS)))
 
 
 def chunk_encoder(version: int) -> Callable[[Any], list[Any]]:
-    """The codec's for answers to Fetch, which passes on what is encoded already."""
+    """The chunk encoder for Fetch responses, which passes already encoded ones through."""
     whole = codec.chunk_encoder(FetchResponse, version)
 
     def encode(answer: Any) -> list[Any]:

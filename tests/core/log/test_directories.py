@@ -125,7 +125,7 @@ def test_a_partition_that_stands_twice_is_refused() -> None:
     case.directories.check_doubles()
     for directory in case.made[:2]:
         directory.create_log("a", 0, TOPIC_ID, LogConfig())
-    with pytest.raises(StorageError, match="a-0 stands in /d1 and in /d2"):
+    with pytest.raises(StorageError, match="a-0 exists in both /d1 and /d2"):
         case.directories.check_doubles()
 
 

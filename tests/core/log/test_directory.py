@@ -68,7 +68,7 @@ def test_names_that_are_no_partitions_are_left_alone(caplog: pytest.LogCaptureFi
     with caplog.at_level(logging.WARNING):
         rig.kill()
     assert rig.directory.logs == {}
-    assert caplog.text.count("left alone") == 3
+    assert caplog.text.count("ignoring") == 3
     assert len(rig.disk.list(ROOT)) == 5
 
 
@@ -251,7 +251,7 @@ def test_broken_checkpoints_are_said_and_passed_over(caplog: pytest.LogCaptureFi
     rig.disk.write_file(f"{ROOT}/{names.RECOVERY_POINTS_FILE}", b"rubbish")
     with caplog.at_level(logging.WARNING):
         rig.kill()
-    assert caplog.text.count("is not used") == 2
+    assert caplog.text.count("ignoring") == 2
     assert rig.log().end_offset == 1
 
 
@@ -301,7 +301,7 @@ def test_what_opening_found_is_said(caplog: pytest.LogCaptureFixture) -> None:
     rig.settle()
     with caplog.at_level(logging.INFO):
         rig.kill()
-    assert "1 logs recovered, 69 bytes scanned, 0 bytes cut" in caplog.text
+    assert "1 logs recovered, 69 bytes scanned, 0 bytes truncated" in caplog.text
 
 
 def test_empty_checkpoint_files_say_nothing(caplog: pytest.LogCaptureFixture) -> None:

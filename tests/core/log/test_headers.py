@@ -56,7 +56,7 @@ def test_batches_larger_than_what_is_read_at_once(check: bool, monkeypatch: pyte
         (batch_at(1, magic=1), "not the header"),
         (batch_at(1, delta=-1), "not the header"),
         (batch_at(1)[:-1] + b"\xee", "checksum"),
-        (batch_at(0), "stands behind"),
+        (batch_at(0), "follows offset"),
     ],
 )
 def test_a_scan_ends_at_what_is_not_whole(tail: bytes, problem: str) -> None:

@@ -44,7 +44,7 @@ def test_checkpoints(caplog: pytest.LogCaptureFixture) -> None:
     assert read_offsets(files, "/d", "points") == {("orders", 0): 7}
     files.write_file("/d/points", b"7")
     assert read_offsets(files, "/d", "points") == {}
-    assert "/d/points is not used" in caplog.text
+    assert "ignoring /d/points: " in caplog.text
 
 
 def test_which_partitions_it_has(caplog: pytest.LogCaptureFixture) -> None:
@@ -54,8 +54,8 @@ def test_which_partitions_it_has(caplog: pytest.LogCaptureFixture) -> None:
         files.make_directory(f"/d/{name}")
     files.write_file("/d/orders-3", b"a file")
     assert partition_directories(files, "/d") == ([("orders", 0)], [f"/d/{names[1]}"], [], [], {})
-    assert "/d/else is left alone" in caplog.text
-    assert f"/d/{names[2]} is left alone: no topic had this partition" in caplog.text
+    assert "ignoring /d/else: " in caplog.text
+    assert f"ignoring /d/{names[2]}: no topic has this partition" in caplog.text
 
 
 def test_one_process_at_a_time() -> None:

@@ -95,7 +95,7 @@ def test_a_torn_tail_is_cut(caplog: pytest.LogCaptureFixture) -> None:
     assert rig.log().end_offset == 5
     assert len(rig.disk.read_file(LOG)) == 5 * SIZE
     assert rig.directory.recovered.cut == 100
-    assert "offset 5, 100 bytes go: the file ends within a batch" in caplog.text
+    assert "offset 5, removing 100 bytes: the file ends within a batch" in caplog.text
 
 
 @pytest.mark.parametrize("where", [3 * SIZE + 8, 3 * SIZE + 16, 3 * SIZE + 30, 4 * SIZE - 1])

@@ -135,8 +135,8 @@ def test_what_is_not_closed_or_not_synced_is_left_alone() -> None:
     case.replace(case.log.segments[:2])
     case.rig.settle()
     assert [str(told).split(": ")[-1] for told in case.told] == [
-        "the segments are gone, no neighbours, or not closed",
-        "the segments are gone, no neighbours, or not closed",
+        "the segments are deleted, not consecutive or not closed",
+        "the segments are deleted, not consecutive or not closed",
         "the segments are not synced",
     ]
 
@@ -156,7 +156,7 @@ def test_a_last_rename_that_fails_is_said_and_the_segment_is_served_as_it_is() -
     case.rig.chores.run(1)
     case.rig.files.fail("rename", OSError(errno.EIO, "broken"))
     case.rig.settle()
-    assert "last name" in str(case.told[0])
+    assert "could not be renamed" in str(case.told[0])
     assert case.offsets() == [3, 6, 7, 8, 9]
 
 

@@ -97,7 +97,7 @@ def test_zeros_in_the_place_of_records_are_said(caplog: pytest.LogCaptureFixture
     rig.disk.pwrite(rig.disk.open_write(path), bytes(rig.log().size), 0)
     with caplog.at_level(logging.WARNING):
         rig.open()
-    assert "bytes go" in caplog.text
+    assert "truncated at byte" in caplog.text
 
 
 def test_a_cut_log_gets_it_again() -> None:

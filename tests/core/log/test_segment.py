@@ -115,7 +115,7 @@ def test_a_log_that_is_broken_on_the_way_is_said_to_be() -> None:
     segment, positions = segment_with(files, 0, 5)
     files.pwrite(segment.opened().handle, b"\xff", positions[2] + 16)
     assert segment.find(1, segment.size) == positions[1]
-    with pytest.raises(CorruptData, match="not the header"):
+    with pytest.raises(CorruptData, match="header is invalid"):
         segment.find(3, segment.size)
 
 

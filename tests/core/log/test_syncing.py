@@ -123,7 +123,7 @@ def test_syncfs_is_not_used_where_it_may_not_report(caplog: pytest.LogCaptureFix
     rig.disk.filesystem_type = lambda _path: "overlay"  # type: ignore[method-assign]
     with caplog.at_level(logging.INFO, "moldau.core.log.directory"):
         rig.kill()
-    assert "moldau.log.sync.method=syncfs is not followed; synced by fdatasync of each file" in caplog.text
+    assert "moldau.log.sync.method=syncfs is ignored; synced by fdatasync of each file" in caplog.text
     assert "overlay" in caplog.text
     for topic in ("orders", "bills", "parcels"):
         for config in (LogConfig(), LogConfig(durability=PAGE_CACHE, flush_messages=2)):

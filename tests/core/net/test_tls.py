@@ -163,7 +163,7 @@ def test_who_does_not_speak_tls_is_not_heard(loop: str, noise: bytes) -> None:
         far.sendall(noise)
         far.shutdown(socket.SHUT_WR)
         await until(lambda: "lost" in ear.events)
-        assert ear.events in (["the client speaks no TLS", "lost"], [GONE, "lost"])
+        assert ear.events in (["the client does not use TLS", "lost"], [GONE, "lost"])
         assert not ear.heard
 
     run(loop, body)

@@ -93,7 +93,10 @@ def test_a_broker_that_is_started_again_meanwhile_is_named(tmp_path: Path) -> No
                 shutil.rmtree(path)
             return super().add(piece)
 
-    with controlled(tmp_path / "data"), pytest.raises(StorageError, match=r"started again.*Run it again"):
+    with (
+        controlled(tmp_path / "data"),
+        pytest.raises(StorageError, match=r"restarted during the backup.*Run the backup again"),
+    ):
         back_up([f"{tmp_path}/data"], Restarting(f"{tmp_path}/backup"))
 
 
@@ -106,7 +109,7 @@ def test_partitions_that_change_all_the_time_end_it(tmp_path: Path, monkeypatch:
 
     with controlled(tmp_path / "data") as (running, _):
         monkeypatch.setattr(RunningBroker, "ask", changing)
-        with pytest.raises(StorageError, match=r"all the time \(orders-0\)"):
+        with pytest.raises(StorageError, match=r"backup attempts \(orders-0\)"):
             back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
         assert running.broker.directories.metadata.removals.holds == 0
     assert not [path for path in (tmp_path / "data").iterdir() if path.name.startswith("moldau-backup")]

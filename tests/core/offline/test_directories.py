@@ -112,7 +112,7 @@ def test_what_a_quorum_cannot_begin_with(tmp_path: Path, quorum: Quorum, more: d
 
 
 def test_nodes_of_one_cluster_need_its_id(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="-t ID, the same on every node"):
+    with pytest.raises(ConfigError, match="the same -t ID on every node"):
         format_new({**NODE, "log.dirs": str(tmp_path / "a")}, "", quorum=Quorum(no_initial_controllers=True))
 
 

@@ -13,7 +13,7 @@ from moldau.core.protocol.batch import Record, build_batch
 
 def test_what_is_no_file_of_a_log_directory(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("x")
-    with pytest.raises(StorageError, match="is no segment"):
+    with pytest.raises(StorageError, match="is not a segment"):
         dumped(str(tmp_path / "notes.txt"), records=False, complain=print)
 
 

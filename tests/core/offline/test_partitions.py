@@ -36,7 +36,7 @@ def partition(tmp_path: Path, *, segments: int = 3) -> Path:
         base = number * 8
         (path / f"{base:020d}.log").write_bytes(b"".join(batch(base + 2 * n) for n in range(4)))
     found = check(str(path), FILES)
-    assert {problem.mend for problem in found.problems} <= {"made anew"}
+    assert {problem.mend for problem in found.problems} <= {"rebuilt"}
     mend(found, FILES)
     (path / f"{8 * (segments - 1):020d}.index").unlink(missing_ok=True)
     return path
@@ -72,7 +72,7 @@ def test_a_break_in_a_closed_segment_cuts_the_log_there(tmp_path: Path, damage: 
     found = check(str(path), FILES)
     assert found.cut == (8, len(batch(8)))
     assert found.problems[0].path == str(middle)
-    assert "every later segment" in found.problems[0].mend
+    assert "later segments renamed" in found.problems[0].mend
     mend(found, FILES)
     again = check(str(path), FILES)
     assert (again.problems, again.segments, again.end) == ([], [0, 8], 10)
@@ -84,7 +84,7 @@ def test_a_torn_end_is_cut(tmp_path: Path) -> None:
     last = path / f"{16:020d}.log"
     last.write_bytes(last.read_bytes() + batch(24)[:50])
     found = check(str(path), FILES)
-    assert [problem.mend for problem in found.problems] == ["cut there"]
+    assert [problem.mend for problem in found.problems] == ["truncated there"]
     mend(found, FILES)
     again = check(str(path), FILES)
     assert (again.problems, again.end) == ([], 24)
@@ -101,7 +101,7 @@ def test_a_broken_index_is_made_anew(tmp_path: Path, suffix: str, damage: str) -
     else:
         index.write_bytes(before[:-1] if damage == "short" else bytes(len(before) - 1) + b"\1")
     found = check(str(path), FILES)
-    assert [(problem.path, problem.mend) for problem in found.problems] == [(str(index), "made anew")]
+    assert [(problem.path, problem.mend) for problem in found.problems] == [(str(index), "rebuilt")]
     mend(found, FILES)
     assert index.read_bytes() == before
 

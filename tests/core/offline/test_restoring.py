@@ -68,7 +68,7 @@ def test_nothing_is_overwritten_and_nothing_half_is_restored(tmp_path: Path, dat
         with pytest.raises(StorageError, match=problem):
             restore_folder(backup, [f"{tmp_path}/x"], f"{tmp_path}/x")
     manifest.unlink()
-    with pytest.raises(StorageError, match="did not come to its end"):
+    with pytest.raises(StorageError, match="the backup is incomplete"):
         restore_folder(backup, [f"{tmp_path}/x"], f"{tmp_path}/x")
     assert not (tmp_path / "x").exists()
 
@@ -121,7 +121,7 @@ def test_what_fails_leaves_nothing(tmp_path: Path, data: list[str], monkeypatch:
     archive = io.BytesIO()
     back_up(data, TarTarget(archive))
     for cut in range(1, len(archive.getvalue().rstrip(b"\0")), 997):  # the zeros at the end are padding
-        with pytest.raises(StorageError, match=r"not a whole|not whole|no moldau-backup\.json"):
+        with pytest.raises(StorageError, match=r"Not a complete|is incomplete|no moldau-backup\.json"):
             restore_stream(io.BytesIO(archive.getvalue()[:cut]), targets, targets[0])
     back_up(data, FolderTarget(f"{tmp_path}/backup"))
 

@@ -32,6 +32,6 @@ def test_the_last_ones_stay_and_nothing_else_goes(tmp_path: Path) -> None:
 
 
 def test_two_do_not_work_in_one_folder(tmp_path: Path) -> None:
-    with Series(str(tmp_path)), pytest.raises(StorageError, match="another backup is being made"):
+    with Series(str(tmp_path)), pytest.raises(StorageError, match="another backup is running"):
         Series(str(tmp_path))
     Series(str(tmp_path)).close()

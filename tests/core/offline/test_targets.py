@@ -91,7 +91,7 @@ def test_archives_do_not_lead_out(name: str) -> None:
 
 
 def test_what_is_no_archive_is_said() -> None:
-    with pytest.raises(StorageError, match="not a whole tar archive"):
+    with pytest.raises(StorageError, match="Not a complete tar archive"):
         list(tar_files(io.BytesIO(b"no archive" * 100)))
 
 

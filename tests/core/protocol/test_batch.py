@@ -154,7 +154,7 @@ def test_a_header_that_cannot_be_is_corrupt(changed: dict[str, int]) -> None:
 
 @pytest.mark.parametrize(
     ("count", "why"),
-    [(0, "more than its records"), (2, "cannot hold 2"), (-1, "cannot hold -1"), (1 << 30, "cannot hold")],
+    [(0, "bytes after its last record"), (2, "cannot hold 2"), (-1, "cannot hold -1"), (1 << 30, "cannot hold")],
 )
 def test_a_count_that_lies_is_corrupt(count: int, why: str) -> None:
     with pytest.raises(CorruptData, match=why):

@@ -134,7 +134,7 @@ def test_the_items_of_all_arrays_of_a_request_are_counted(version: int) -> None:
     made, frame = request(30_000)
     assert codec.decoder(ProduceRequest, version)(frame, 0, len(frame)) == (made, len(frame))
     _, frame = request(310_000)
-    with pytest.raises(CorruptData, match="too many items in all"):
+    with pytest.raises(CorruptData, match="too many array items in total"):
         codec.decoder(ProduceRequest, version)(frame, 0, len(frame))
 
 
@@ -212,9 +212,9 @@ def test_known_tags_come_in_any_order_and_the_last_of_two_holds() -> None:
 @pytest.mark.parametrize(
     ("tags", "why"),
     [
-        (b"\x01\x01\x03\x02a", "longer than what holds it"),
-        (b"\x01\x01\x03\x02axyz", "another size"),
-        (b"\x01\x09\x7f", "longer than what holds it"),
+        (b"\x01\x01\x03\x02a", "extends past the end"),
+        (b"\x01\x01\x03\x02axyz", "does not match the size"),
+        (b"\x01\x09\x7f", "extends past the end"),
         (uvarint(10_001) + bytes(30_000), "too many tagged fields"),
         (b"\xff\xff\xff\xff\xff\xff", "longer than five bytes"),
     ],

@@ -117,7 +117,7 @@ def test_lz4_frames_have_blocks_that_stand_alone() -> None:
 
 @pytest.mark.parametrize("number", [5, 6, 7, -1])
 def test_numbers_without_a_codec_are_corrupt(number: int) -> None:
-    with pytest.raises(CorruptData, match="no codec"):
+    with pytest.raises(CorruptData, match="unknown compression codec"):
         decompress(number, b"")
 
 

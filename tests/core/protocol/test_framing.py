@@ -132,7 +132,7 @@ def test_a_response_header_is_read_back(flexible: bool) -> None:
     frame = response_frame(7, b"body", flexible)[4:]
     start = parse_response_header(frame, 7, flexible)
     assert frame[start:] == b"body"
-    with pytest.raises(CorruptData, match="expected was 8"):
+    with pytest.raises(CorruptData, match="expected 8"):
         parse_response_header(frame, 8, flexible)
     with pytest.raises(CorruptData, match="ends early"):
         parse_response_header(frame[: start - 1], 7, flexible)

@@ -269,7 +269,7 @@ def test_starts_that_cannot_be(tmp_path: Path) -> None:
             run(tmp_path, "ab").start()
     other = "b" if home == "a" else "a"
     os.symlink(tmp_path / home / f"{topic.name}-0", tmp_path / other / f"{topic.name}-0")
-    with pytest.raises(StorageError, match="take one of the two directories away"):
+    with pytest.raises(StorageError, match="remove one of the two copies"):
         run(tmp_path, "ab").start()
 
 

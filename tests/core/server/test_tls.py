@@ -159,7 +159,7 @@ def test_the_audit_log_tells_who_was_refused_and_not_who_only_knocked(site: Site
             assert wire.closed_by_broker()
         wait_until("both are over", lambda: broker.broker.tls.handshakes.failed == 2)
     told = "".join(path.read_text() for path in audit.iterdir())
-    assert told.count("the TLS handshake failed") == told.count("the client speaks no TLS") == 1
+    assert told.count("the TLS handshake failed") == told.count("the client does not use TLS") == 1
 
 
 def shown(broker: InProcess) -> str:

@@ -1,1 +1,1 @@
-"""Compaction: cleaning the logs of compacted topics down to the last value of each key."""
+"""The log cleaner: compacts topics down to the latest value of each key."""

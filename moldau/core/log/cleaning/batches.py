@@ -1,12 +1,9 @@
-"""Cleaning one batch: bytes in, the bytes that stay out.
+"""Compacts one batch: decides which records are retained and rebuilds the header. No I/O.
 
-Lives here: which batches and records stay, and the header of what is left. Records are never written anew, they are
-cut out of the content; only a delete horizon changes the base timestamp, and with it each record's delta. What never
-lives here: files, and which key is newest where (`offset_map.py`).
-
-Offsets, the last offset delta, the sequence and the producer stay as they were, so that neither readers nor
-producers notice. The delete horizon (KIP-534) is the time from which on tombstones, or a marker, of the batch may
-go: it is set when cleaning meets them for the first time and stands in the base timestamp, with its own attribute bit.
+Retained records are copied, not re-encoded. Offsets, the last offset delta, the sequence and the producer are
+preserved, so consumers and producers notice nothing. The delete horizon (KIP-534) is the time after which the batch's
+tombstones or marker may be removed. It is set when the cleaner first sees them and replaces the base timestamp (flagged
+by an attribute bit), which changes each record's timestamp delta.
 """
 
 from __future__ import annotations
@@ -52,25 +49,25 @@ from moldau.core.protocol.primitives import read_zigzag, zigzag
 
 
 class LastRecord(NamedTuple):
-    """What a producer wrote last: the last offset of its newest batch of records, -1 for none, and its epoch."""
+    """The last offset of a producer's latest data batch (-1 for none), and its epoch."""
 
     offset: int
     epoch: int
 
 
 class Rules(NamedTuple):
-    """What cleaning goes by, the same for every batch of a round."""
+    """The parameters that are the same for every batch of a round."""
 
     now_ms: int
     delete_retention_ms: int
-    upto: int  # the end of what may be cleaned: the batch that ends there stays, be it empty
+    upto: int  # end of the cleanable range; the batch that ends there is kept even if empty
     producers: dict[int, LastRecord]
-    max_bytes: int  # of one unpacked batch
+    max_bytes: int  # limit for one decompressed batch
     keeps_deletions: bool = False  # tombstones and markers stay even after their delete horizon
 
 
 class _Left(NamedTuple):
-    """The content of a batch without what goes; `kept`: records, `tombstones`: those of them without a value."""
+    """The retained records of a batch, their number, and how many of them are tombstones."""
 
     content: bytes
     kept: int
@@ -78,7 +75,7 @@ class _Left(NamedTuple):
 
 
 class Cleaned(NamedTuple):
-    """What is left of a batch; `content` is empty if nothing is."""
+    """A compacted batch; `content` is empty if the batch is dropped."""
 
     content: bytes
     max_timestamp: int
@@ -87,7 +84,7 @@ class Cleaned(NamedTuple):
 
 
 def content_of(batch: bytes, header: Header, max_bytes: int) -> bytes:
-    """The unpacked records of a batch whose checksum is right. Raises CorruptData if it is not."""
+    """The decompressed records of a batch. Raises CorruptData if its checksum is wrong."""
     if google_crc32c.value(batch[CRC_FROM:]) != header[CHECKSUM]:
         raise DamagedSegment(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
     packed = batch[HEADER_SIZE:]
@@ -99,9 +96,9 @@ def content_of(batch: bytes, header: Header, max_bytes: int) -> bytes:
 def index_batch(
     batch: bytes, header: Header, found: OffsetMap, transactions: Transactions, start: int, max_bytes: int
 ) -> bool:
-    """Put the keys of a batch from offset `start` on into the map; False when it is full. Raises CorruptData.
+    """Add the batch's keys from the offset `start` on to the map, skipping aborted transactions.
 
-    What an aborted transaction wrote is passed over.
+    Returns False if the map is full. Raises CorruptData.
     """
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     if not follow_batch(batch, header, transactions, max_bytes):
@@ -114,7 +111,10 @@ def index_batch(
 
 
 def follow_batch(batch: bytes, header: Header, transactions: Transactions, max_bytes: int) -> bool:
-    """Tell `transactions` of a batch; True if it has no keys that count: a marker, or aborted. Raises CorruptData."""
+    """Update `transactions`. Returns True for a marker or an aborted batch, whose keys do not count.
+
+    Raises CorruptData.
+    """
     attributes, last = header[ATTRIBUTES], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     if attributes & CONTROL:
         transactions.marker(header[PRODUCER_ID], last, marker_type(content_of(batch, header, max_bytes)))
@@ -123,7 +123,7 @@ def follow_batch(batch: bytes, header: Header, transactions: Transactions, max_b
 
 
 def clean_batch(batch: bytes, header: Header, found: OffsetMap, transactions: Transactions, rules: Rules) -> Cleaned:
-    """What stays of one batch. Raises CorruptData."""
+    """Compact one batch. Raises CorruptData."""
     _, _, _, _, _, attributes, _, base_timestamp, _, producer_id, _, _, count = header
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     content = content_of(batch, header, rules.max_bytes)
@@ -151,13 +151,13 @@ def clean_batch(batch: bytes, header: Header, found: OffsetMap, transactions: Tr
 
 
 def empty_batch(header: Header) -> bytes:
-    """The batch without records: offsets, producer and sequence are what it is kept for."""
+    """The batch without its records, kept for its offsets, producer and sequence."""
     attributes = header[ATTRIBUTES] & (APPEND_TIME | TRANSACTIONAL | CONTROL)
     return _packed(header, b"", attributes, NO_TIMESTAMP, header[MAX_TIMESTAMP], 0)
 
 
 def _is_last_of_producer(header: Header, newest: LastRecord | None) -> bool:
-    """Whether the batch has what the producer's next one is checked against."""
+    """Whether the producer's next batch is validated against this one."""
     if newest is None or header[PRODUCER_ID] < 0:
         return False
     if newest.offset >= 0:
@@ -166,7 +166,7 @@ def _is_last_of_producer(header: Header, newest: LastRecord | None) -> bool:
 
 
 def _left(content: bytes, header: Header, found: OffsetMap, tombstones_go: bool) -> _Left:
-    """The records of a batch that are needed still."""
+    """The records of a batch that are still needed."""
     pieces: list[bytes] = []
     kept = tombstones = 0
     for records in split(content, header[RECORD_COUNT]):
@@ -185,7 +185,7 @@ def _in_map(records: Records, base_offset: int, latest: int) -> list[int]:
 
 
 def _keep(content: bytes, records: Records, gone: list[int], pieces: list[bytes]) -> None:
-    """Add what is left without the records whose numbers are in `gone`, which rise."""
+    """Append to `pieces` all records except those whose indexes are in the ascending list `gone`."""
     begin, ends = records.begin, records.ends
     for number in gone:
         start = ends[number - 1] if number else begin
@@ -197,7 +197,7 @@ def _keep(content: bytes, records: Records, gone: list[int], pieces: list[bytes]
 
 
 def _rebuilt(header: Header, left: _Left, horizon: int | None) -> Cleaned:
-    """The batch with the records that are left; `horizon`: a new one."""
+    """Build the batch from the retained records. `horizon` is a new delete horizon, if any."""
     content, kept, _ = left
     _, _, _, _, _, attributes, _, base_timestamp, max_timestamp, _, _, _, read = header
     if horizon is not None:
@@ -212,7 +212,7 @@ def _rebuilt(header: Header, left: _Left, horizon: int | None) -> Cleaned:
 
 
 def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
-    """Of each record: where it begins, where its timestamp delta begins and ends, and that delta."""
+    """For each record: its start, the start and end of its timestamp delta, and the delta."""
     start = 0
     while start < len(content):
         delta, begin, stop = timestamp_delta(content, start)
@@ -222,7 +222,7 @@ def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
 
 
 def _with_base(content: bytes, header: Header, base: int) -> tuple[bytes, int]:
-    """The records with their timestamps counted from `base`, and the newest of these timestamps."""
+    """Rebase the records' timestamps on `base`. Also returns the largest timestamp."""
     append_time, old_base, newest = header[ATTRIBUTES] & APPEND_TIME, header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
     fresh = bytearray()
     latest = NO_TIMESTAMP
@@ -240,7 +240,7 @@ def _with_base(content: bytes, header: Header, base: int) -> tuple[bytes, int]:
 
 
 def _as_long(number: int) -> int:
-    """As Java counts: timestamps are the producers', and may be anything."""
+    """Wrap around like a Java long: producers may send any timestamp."""
     return (number + (1 << 63)) % (1 << 64) - (1 << 63)
 
 

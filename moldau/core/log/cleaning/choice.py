@@ -1,12 +1,10 @@
-"""Which log is cleaned next: the filthiest, by Kafka's rules.
-
-Lives here: how much of a log is dirty, what of that may be cleaned, and which log goes first. Nothing here writes.
+"""Selects the next log to compact: the one with the highest dirty ratio, as in Kafka.
 
     0            first_dirty          upto           active segment
     |-- clean ---|---- cleanable -----|-- too young --|
 
-Cleanable is what is committed, not in the active segment, and not younger than `min.compaction.lag.ms`. A log is due
-when the cleanable share exceeds `min.cleanable.dirty.ratio`, or a dirty record is older than `max.compaction.lag.ms`.
+A segment is cleanable if it is committed, not active, and older than `min.compaction.lag.ms`. A log needs cleaning if
+its dirty ratio exceeds `min.cleanable.dirty.ratio` or a dirty record is older than `max.compaction.lag.ms`.
 """
 
 from __future__ import annotations
@@ -22,23 +20,23 @@ from moldau.core.protocol.batch import NO_TIMESTAMP
 
 
 class Dirt(NamedTuple):
-    """What there is to clean in one log."""
+    """The cleanable range of one log."""
 
     first_dirty: int
-    upto: int  # a segment begins there
+    upto: int  # a segment's base offset
     clean_bytes: int
     cleanable_bytes: int
     overdue: bool
 
     @property
     def ratio(self) -> float:
-        """The cleanable share of all that is clean or cleanable."""
+        """The dirty ratio: cleanable bytes over clean and cleanable bytes."""
         total = self.clean_bytes + self.cleanable_bytes
         return self.cleanable_bytes / total if total else 0.0
 
 
 class Found(NamedTuple):
-    """A log that may be cleaned, and what there is to clean."""
+    """A candidate for compaction."""
 
     directory: LogDirectory
     log: PartitionLog
@@ -46,7 +44,7 @@ class Found(NamedTuple):
 
 
 def dirt_of(log: PartitionLog, cleaned_to: int, now_ms: int) -> Dirt:
-    """What is dirty in `log`, which was cleaned up to `cleaned_to`; `now_ms` is the wall clock. Raises OSError."""
+    """The dirty range of a log that is clean below `cleaned_to`. `now_ms` is wall-clock time. Raises OSError."""
     segments = log.segments
     first_dirty = cleaned_to if log.start_offset <= cleaned_to <= log.end_offset else log.start_offset
     dirty = [number for number in range(len(segments) - 1) if segments[number + 1].base_offset > first_dirty]
@@ -64,20 +62,19 @@ def dirt_of(log: PartitionLog, cleaned_to: int, now_ms: int) -> Dirt:
 
 
 def is_due(log: PartitionLog, dirt: Dirt) -> bool:
-    """Whether it is worth cleaning."""
     if not dirt.cleanable_bytes:
         return False
     return dirt.overdue or dirt.ratio > log.config.min_cleanable_dirty_ratio
 
 
 def in_turn(found: Iterable[Found]) -> list[Found]:
-    """The logs that are due, the one with the largest dirty share first."""
+    """The logs that need cleaning, highest dirty ratio first."""
     due = [each for each in found if is_due(each.log, each.dirt)]
     return sorted(due, key=lambda each: each.dirt.ratio, reverse=True)
 
 
 def _first_uncleanable(log: PartitionLog, dirty: list[int], now_ms: int) -> int:
-    """The number of the first segment that must be left alone: the active one at the latest."""
+    """The index of the first uncleanable segment; at most that of the active one."""
     segments = log.segments
     committed = log.committed_offset
     young_ms = now_ms - log.config.min_compaction_lag_ms

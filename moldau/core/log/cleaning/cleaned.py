@@ -1,8 +1,7 @@
-"""The files of a cleaned segment while they are written: `.cleaned` beside those they are to replace.
+"""Writes a compacted segment and its indexes as `.cleaned` files next to the originals.
 
-Lives here: the log file, its two indexes and, where transactions were aborted, theirs. Crash story: nobody reads
-these files before `swap.py` gives them their names, and a start removes them. They are on the disk, and so are
-their names, once `finish` returns. What never lives here: which batches stay.
+Nothing reads these files before `SegmentSwap` renames them, and a start deletes them. Files and directory entries are
+synced when `finish` returns.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ from moldau.core.log.names import (
 )
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
-# A large sync at the end would hold up everybody else's: it goes to the disk in small parts.
+# Sync in small steps: one large sync at the end would delay all other syncs.
 SYNC_BYTES = MIB // 2
 
 
 class CleanedSegment:
-    """See the module. Raises OSError wherever a file cannot be written."""
+    """A compacted segment that is being written. All methods raise OSError."""
 
     def __init__(self, files: Files, directory: str, base_offset: int, index_interval_bytes: int, buffer: int) -> None:
         self._files = files
@@ -45,11 +44,11 @@ class CleanedSegment:
         self.max_timestamp = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
         self._handle = -1
-        self.give_up()  # what an earlier try may have left
+        self.give_up()  # leftovers of an earlier attempt
         self._handle = self._files.open_write(self._path(LOG_SUFFIX))
 
     def add(self, batch: bytes, last_offset: int, max_timestamp: int) -> int:
-        """Append one batch; returns the bytes that were written to the file, if it came to that."""
+        """Buffer one batch. Returns the bytes written if the buffer was flushed, otherwise 0."""
         position = self.size
         if max_timestamp > self.max_timestamp:
             self.max_timestamp, self.max_timestamp_offset = max_timestamp, last_offset
@@ -63,7 +62,7 @@ class CleanedSegment:
         return self._write() if self._pending >= self._buffer_bytes else 0
 
     def finish(self, aborted: list[AbortedTransaction]) -> int:
-        """Write what is left and bring everything to the disk; returns the bytes written."""
+        """Write the rest and the indexes, sync everything, and return the bytes written."""
         written = self._write()
         self._files.sync_data(self._handle)
         self._files.close(self._handle)

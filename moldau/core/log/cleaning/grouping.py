@@ -1,7 +1,6 @@
-"""Which segments are cleaned into one.
+"""Groups the segments that are compacted into one, by Kafka's rule.
 
-Lives here: Kafka's rule, pure. Segments that cleaning made small are joined, but never to more than a segment may
-have: bytes, index bytes, and offsets that fit the four bytes of an index entry.
+A group stays within the limits of a segment: bytes, index bytes, and relative offsets that fit 32 bits.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from moldau.core.base.options import INT_MAX
 
 
 class SourceSegment(NamedTuple):
-    """A segment that is to be cleaned, with the bytes of its files."""
+    """A segment to compact, with the sizes of its files."""
 
     base_offset: int
     size: int
@@ -24,7 +23,7 @@ class SourceSegment(NamedTuple):
 def grouped(
     segments: Sequence[SourceSegment], max_bytes: int, max_index_bytes: int, upto: int
 ) -> list[list[SourceSegment]]:
-    """The segments in groups, all in their order. `upto`: where the last of them ends at the latest."""
+    """Group consecutive segments. `upto` is an upper bound for the end offset of the last one."""
     groups: list[list[SourceSegment]] = []
     size = index_size = time_index_size = 0
     ends = [*(segment.base_offset for segment in segments[1:]), upto]

@@ -1,7 +1,7 @@
-"""What the broker and the process that cleans tell each other: one JSON text a line.
+"""The messages between the broker and the cleaner process, one JSON object per line.
 
-Lives here: the messages and their form. Down goes a `Job`, back come a `GroupDone` for each cleaned segment whose
-files are complete, then a `RoundDone` or a `Failed`. What never lives here: the process, and what follows.
+The broker sends a `CleanerJob`. The process replies with a `GroupDone` for each finished segment, then with a
+`RoundDone` or a `RoundFailed`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from moldau.core.log.cleaning.grouping import SourceSegment
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Job:
-    """One log, to be cleaned from `first_dirty` on and below `upto`, where a segment begins."""
+    """Compact one log from `first_dirty` up to `upto`, which is a segment's base offset."""
 
     directory: str
     segments: list[SourceSegment]  # all below `upto`
@@ -38,7 +38,7 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class GroupDone:
-    """The segments `bases` were cleaned into one, whose files lie beside them. Without `replaces` nothing changed."""
+    """The segments `bases` were compacted into one `.cleaned` segment. If `replaces` is false, nothing changed."""
 
     bases: list[int]
     replaces: bool
@@ -53,12 +53,12 @@ class RoundDone:
     records_kept: int
     bytes_before: int
     bytes_after: int
-    map_used: float  # share of the map's room
+    map_used: float  # utilization of the offset map
 
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """The round came to no end. `corrupt`: what stands in the log is to blame, so trying again does not help."""
+    """The round failed. `corrupt`: the log's content is the cause, so a retry will not help."""
 
     reason: str
     corrupt: bool
@@ -71,7 +71,6 @@ _REPORTS: dict[str, type[Any]] = {kind.__name__: kind for kind in (GroupDone, Ro
 
 
 def encode_job(job: Job) -> bytes:
-    """A line."""
     return json.dumps(asdict(job)).encode() + b"\n"
 
 
@@ -87,7 +86,6 @@ def decode_job(line: bytes) -> Job:
 
 
 def encode_report(report: Report) -> bytes:
-    """A line."""
     return json.dumps({"is": type(report).__name__, **asdict(report)}).encode() + b"\n"
 
 

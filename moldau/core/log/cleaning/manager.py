@@ -1,14 +1,10 @@
-"""The broker's side of compaction: chooses the log, has it cleaned elsewhere, puts the result in its place.
+"""The broker's side of compaction: selects a log, runs the cleaner process, and swaps in its result.
 
-Lives here: when which log is cleaned, what is remembered of it, what follows a failure. Everything runs on the loop
-and is short; the cleaning itself is a `Child`'s, a process of its own. What never lives here: how a log is cleaned
-(`round.py`), how segments are replaced (`core.log.replacing`), processes.
+Everything here is short and runs on the loop. `cleaner-offset-checkpoint` records how far each log is clean. It is
+written after the swap, so a crash in between only repeats the work.
 
-Crash story: `cleaner-offset-checkpoint` says up to where a log is clean. It is written after the segments are in
-their places; a crash in between only has them cleaned once more.
-
-Only segments whose every file is settled are cleaned: synced, with whole indexes, below the log's recovery point. So
-no start after a crash scans a segment that lacks records, and no checkpoint on its way writes into a new index.
+Only stable segments are compacted: synced, fully indexed and below the recovery point. So recovery never scans a
+compacted segment, and no running checkpoint writes into a replaced index.
 """
 
 from __future__ import annotations
@@ -40,32 +36,32 @@ from moldau.core.log.segment import Segment
 
 logger = logging.getLogger("moldau.cleaner")
 
-# The process that cleans gets by with 256 MB in all: what the map may take of that.
+# The offset map's share of the cleaner process's 256 MB.
 MAP_BYTES_MAX = 192 * MIB
-SETTLE_MS = 250  # between two looks at a log whose files are still to be settled
+SETTLE_MS = 250  # retry interval while a log's segments are not stable yet
 BACKOFF_MAX_MS = 3_600_000
 NEVER_MS = 1 << 62
 
 
 class Child(Protocol):
-    """The process that compacts; in tests an object in this one."""
+    """The cleaner process; in tests, an in-process object."""
 
     def clean(self, job: Job, on_report: Callable[[Report], None]) -> None:
         """Start a job; `on_report` is called on the loop with each report. One job at a time."""
 
     def stop(self) -> None:
-        """End at once whatever goes on. No more reports follow."""
+        """Abort the current job immediately. No more reports follow."""
 
 
 class _Mark(NamedTuple):
-    """Up to where a log was cleaned, and in which of its lives: a log that was cut counts as dirty."""
+    """The offset below which a log is clean, valid for one generation: a truncated log counts as dirty."""
 
     offset: int
     generation: int
 
 
 class _Trouble(NamedTuple):
-    """A log whose cleaning failed `times` times in a row; not tried before `until_ms`."""
+    """Compaction of a log failed `times` times in a row and is not retried before `until_ms`."""
 
     times: int
     until_ms: int
@@ -73,7 +69,7 @@ class _Trouble(NamedTuple):
 
 @dataclass(slots=True)
 class _Round:
-    """What is being cleaned."""
+    """The round in progress."""
 
     directory: LogDirectory
     log: PartitionLog
@@ -93,7 +89,7 @@ class CleanerStats:
 
     rounds: int = 0
     failures: int = 0
-    uncleanable: int = 0  # logs that are not tried at the moment
+    uncleanable: int = 0  # logs in backoff after a failure
     last_ms: int = 0
     last_map_used: float = 0.0
     last_recopy: float = 0.0
@@ -102,7 +98,7 @@ class CleanerStats:
 
 
 class LogCleaner:
-    """See the module. `directories` gives those that are in use."""
+    """Schedules compaction. `directories` returns the log directories in use."""
 
     def __init__(
         self,
@@ -123,7 +119,7 @@ class LogCleaner:
         self.stats = CleanerStats()
 
     def tick(self, now_ms: int) -> None:
-        """Call it often, with monotonic time: it starts what is due, and gives up what has become senseless."""
+        """Start a round if one is due, or abort one that is obsolete. Call it often, with monotonic time."""
         running = self._round
         if self._stopped:
             return
@@ -138,7 +134,7 @@ class LogCleaner:
         return self._round is not None and self._round.log is log
 
     def stop(self) -> None:
-        """The broker ends: nothing is cleaned any more. Half-written segments are removed by the next start."""
+        """Stop for shutdown. The next start deletes partly written segments."""
         self._stopped = True
         self._child.stop()
 
@@ -161,7 +157,7 @@ class LogCleaner:
             self._due_ms = now_ms + min(SETTLE_MS, config.backoff_ms)
 
     def _look(self, now_ms: int) -> list[Found]:
-        """Every compacted log that may be tried, with its dirt."""
+        """All compacted logs that are not in backoff, with their dirty ranges."""
         wall_ms = self._clock.wall_ms()
         found: list[Found] = []
         waiting = {log: trouble for log, trouble in self._troubles.items() if trouble.until_ms > now_ms}
@@ -175,28 +171,28 @@ class LogCleaner:
                 if log.topic == METADATA_TOPIC or log.offline or log.listener is None:
                     continue
                 if isinstance(log.in_flight, Hold):
-                    continue  # it changes its place: until then nobody else may touch its files
+                    continue  # it is moving to another log directory, so its files must not be touched
                 mark = marks.get(log)
                 cut = mark is None or mark.generation != log.generation
                 cleaned_to = log.start_offset if mark is None or cut else mark.offset
                 try:
                     found.append(Found(directory, log, dirt_of(log, cleaned_to, wall_ms)))
                 except OSError as error:
-                    logger.warning("%s: it cannot be said how dirty it is: %s", log.directory, error)
+                    logger.warning("%s: cannot compute its dirty ratio: %s", log.directory, error)
         self._troubles = {log: trouble for log, trouble in self._troubles.items() if not log.deleted}
         self.stats.uncleanable = len(waiting)
         self.stats.dirtiest = max((each.dirt.ratio for each in found), default=0.0)
         return found
 
     def _marks_of(self, directory: LogDirectory) -> dict[PartitionLog, _Mark]:
-        """Up to where the directory's logs are clean, without those that went."""
+        """The clean offsets of a directory's logs, after dropping deleted logs."""
         marks = self._marks.get(directory)
         if marks is None:
             known = read_offsets(directory.files, directory.path, CLEANER_OFFSETS_FILE)
             marks = {
                 log: _Mark(known[key], log.generation)
                 for key, log in directory.logs.items()
-                if known.get(key, LONG_MAX) <= log.end_offset  # else it is of an older log of that name
+                if known.get(key, LONG_MAX) <= log.end_offset  # otherwise it belongs to an earlier log of that name
             }
             self._marks[directory] = marks
         gone = [log for log in marks if log.deleted]
@@ -217,7 +213,7 @@ class LogCleaner:
             first_dirty=dirt.first_dirty,
             upto=dirt.upto,
             now_ms=self._clock.wall_ms(),
-            # A follower may have to cut what comes behind: then these are the newest ones again.
+            # A follower may truncate later batches, which makes these the latest again.
             producers={
                 producer_id: LastRecord(offset, epoch) for producer_id, epoch, offset in log.producers.newest(dirt.upto)
             },
@@ -261,7 +257,7 @@ class LogCleaner:
             self._finish(running)
 
     def _finish(self, running: _Round) -> None:
-        """The child is through; the round is over once every segment is in its place."""
+        """Complete the round once the process is done and all segments are swapped in."""
         done = running.done
         if done is None or running.replacing:
             return
@@ -275,14 +271,14 @@ class LogCleaner:
         took_ms = self._clock.monotonic_ms() - running.begun_ms
         self._troubles.pop(log, None)
         if done.end_offset <= job.first_dirty:
-            # Nothing is decided yet of what is dirty: an open transaction. Its end may be in what is not settled yet.
+            # An open transaction blocks the dirty range. Its marker may be in a segment that is not stable yet.
             self._troubles[log] = _Trouble(0, self._clock.monotonic_ms() + self._config().backoff_ms)
             _settle(running.directory)
         else:
             self._marks[running.directory][log] = _Mark(done.end_offset, log.generation)
             self._save(running.directory)
             logger.info(
-                "%s: compacted up to offset %d in %d ms: %d of %d records, %d of %d bytes stay",
+                "%s: compacted up to offset %d in %d ms: %d of %d records, %d of %d bytes retained",
                 log.directory,
                 done.end_offset,
                 took_ms,
@@ -299,7 +295,7 @@ class LogCleaner:
         self._due_ms = 0  # there may be more
 
     def _overtaken(self, running: _Round) -> bool:
-        """Whether the log went, or was cut, or lost segments that are read, or is not to be compacted any more."""
+        """Whether the log was deleted or truncated, lost the segments being read, or must no longer be compacted."""
         log = running.log
         if log.deleted or log.offline or log.generation != running.generation or _removes_too_much(running):
             return True
@@ -309,7 +305,7 @@ class LogCleaner:
         log = running.log
         still = {segment.base_offset for segment in log.segments}
         if self._overtaken(running) or running.job.segments[0].base_offset not in still:
-            self._give_up(running)  # retention or a deletion took what was read: nothing is wrong
+            self._give_up(running)  # retention or a deletion removed the input; not an error
             return
         self.stats.failures += 1
         if failure.damaged:
@@ -323,13 +319,13 @@ class LogCleaner:
         if failure.corrupt:
             until_ms = NEVER_MS
             logger.error(
-                "%s cannot be compacted and is left alone until the next start: %s", log.directory, failure.reason
+                "%s cannot be compacted and is skipped until the next start: %s", log.directory, failure.reason
             )
         else:
             wait_ms = min(self._config().backoff_ms << min(times - 1, 20), BACKOFF_MAX_MS)
             until_ms = self._clock.monotonic_ms() + wait_ms
             logger.warning(
-                "%s could not be compacted, it is tried again in %d s: %s",
+                "%s could not be compacted, retrying in %d s: %s",
                 log.directory,
                 wait_ms // 1000,
                 failure.reason,
@@ -338,7 +334,7 @@ class LogCleaner:
         self._give_up(running)
 
     def _give_up(self, running: _Round) -> None:
-        """The round comes to nothing; the next one begins when its leftovers are gone."""
+        """Abort the round. The next one starts after its files are deleted."""
         self._child.stop()
         running.given_up = True
         self._sweep_when_replaced(running)
@@ -351,20 +347,20 @@ class LogCleaner:
         if directory.offline:
             self._round = None
         else:
-            # By its path: where the log was deleted, the child may have gone on in the directory of the next one.
+            # Use the path: if the log was deleted, the process may have written into its successor's directory.
             work = partial(_remove_leftovers, directory.files, running.job.directory)
             directory.in_background(work, self._swept)
 
     def _swept(self, _: object, failure: BaseException | None) -> None:
         if failure is not None:
-            logger.info("files of a cleaning that was given up stay until the next start: %s", failure)
+            logger.info("files of an aborted compaction remain until the next start: %s", failure)
         self._round = None
 
     def _save(self, directory: LogDirectory) -> None:
         offsets = {
             (log.topic, log.partition): mark.offset
             for log, mark in self._marks[directory].items()
-            if mark.generation == log.generation  # else it was cut since
+            if mark.generation == log.generation  # otherwise it was truncated since
         }
         path = f"{directory.path}/{CLEANER_OFFSETS_FILE}"
         work = partial(directory.checkpoints.files.write_file, path, encode_offsets(offsets))
@@ -385,18 +381,18 @@ def _source(segment: Segment) -> SourceSegment:
 
 
 def _settle(directory: LogDirectory) -> None:
-    """Have the files of closed segments settled: what is rolled is synced by itself, the rest comes with a checkpoint.
+    """Request a checkpoint, which makes closed segments stable. Rolled segments are synced anyway.
 
-    One that is under way is waited for: asked for another, it would go on with that, and never be found idle.
+    Not while one is running: it would be followed by another at once, and the checkpointer would never be idle.
     """
     if directory.checkpoints.idle:
         directory.checkpoints.take(recovery=True)
 
 
 def _settled(found: Found) -> Dirt:
-    """What may be cleaned now: up to the first segment whose files are not as they will stay, or not on the disk.
+    """Limit the dirty range to segments whose files are final and synced.
 
-    A busy log always has some that are not. They wait for the next round, and must not hold up this one.
+    A busy log always has others. They wait for the next round and must not delay this one.
     """
     log, dirt, checkpoints = found.log, found.dirt, found.directory.checkpoints
     point = checkpoints.recovery_points.get((log.topic, log.partition), 0) if checkpoints.idle else 0
@@ -422,11 +418,11 @@ def _in_flux(log: PartitionLog, segment: Segment) -> bool:
 
 
 def _remove_leftovers(files: Files, directory: str) -> None:
-    """On the worker: what a child left that did not come to its end. Raises OSError."""
+    """Delete the `.cleaned` files of an aborted round. Runs on a thread. Raises OSError."""
     with suppress(FileNotFoundError):
         unlink_all(files, [f"{directory}/{name}" for name in files.list(directory) if name.endswith(CLEANED_SUFFIX)])
 
 
 def _saved(path: str, _: object, failure: BaseException | None) -> None:
     if failure is not None and not isinstance(failure, FilesGone):
-        logger.warning("%s could not be written, what is clean is cleaned again after a restart: %s", path, failure)
+        logger.warning("%s could not be written, compaction will be repeated after a restart: %s", path, failure)

@@ -1,8 +1,7 @@
-"""The newest offset of each key, in a fixed number of bytes.
+"""The cleaner's map from each key to its latest offset, in fixed memory.
 
-Lives here: an open-addressed table in one flat array, 24 bytes a key as in Kafka's own map: two 64-bit hashes and an
-offset. Keys themselves are not kept: two keys are taken for one only if both hashes agree, and Python's keyed
-SipHash, with a new secret in each process, lets nobody make such a pair. What never lives here: records, files.
+An open-addressing table with 24 bytes per key, as in Kafka: two 64-bit hashes and an offset. Keys are not stored. Two
+keys collide only if both hashes match, and Python's SipHash with a per-process secret prevents crafted collisions.
 """
 
 from __future__ import annotations
@@ -18,23 +17,23 @@ _NO_HASH = 1  # stands in for a hash of 0, which means a free slot
 
 
 class OffsetMap:
-    """Room for `capacity` keys. `latest`: everything up to that offset was looked at; -1 for nothing."""
+    """Holds up to `capacity` keys. `latest` is the last offset that was indexed, or -1."""
 
     __slots__ = ("_table", "capacity", "count", "latest", "slots")
 
     def __init__(self, max_bytes: int, load_factor: float, records: int) -> None:
-        """At most `max_bytes`, and no more than `records` keys need."""
+        """Allocate at most `max_bytes`, and no more than `records` keys need."""
         self.slots = max(min(max_bytes // SLOT_BYTES, 2 * records), SLOTS_MIN)
         self.capacity = min(max(int(self.slots * load_factor), 1), self.slots - 1)
-        # The three numbers of a slot stand together: one miss of the processor's cache a key instead of three.
+        # A slot's three numbers are adjacent: one CPU cache miss per key instead of three.
         self._table = array("q", [0]) * (3 * self.slots)
         self.count = 0
         self.latest = -1
 
     def put(self, keys: Sequence[bytes | None], deltas: Sequence[int], base_offset: int, start: int) -> bool:
-        """Remember where each key was seen; False when the map is full, and the rest of the keys is not in it.
+        """Store each key's offset, skipping null keys and offsets below `start`.
 
-        Records below `start` and those without a key are passed over.
+        Returns False if the map filled up; the remaining keys are then not stored.
         """
         table, slots, end = self._table, self.slots, 3 * self.slots
         room = self.capacity - self.count
@@ -63,10 +62,7 @@ class OffsetMap:
         return True
 
     def obsolete(self, keys: Sequence[bytes | None], deltas: Sequence[int], base_offset: int) -> list[int]:
-        """Which of the records (by their number) may go: a newer one has their key, or they have none.
-
-        Records beyond `latest` are never among them.
-        """
+        """The indexes of records up to `latest` that have no key, or whose key has a later offset."""
         table, slots, end = self._table, self.slots, 3 * self.slots
         salt, no_hash, latest = _SALT, _NO_HASH, self.latest
         gone: list[int] = []

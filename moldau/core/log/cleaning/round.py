@@ -1,11 +1,7 @@
-"""One round of cleaning one log: the map of its dirty part, then its segments, group by group.
+"""One round of compaction of one log: builds the offset map, then rewrites the segments group by group.
 
-Lives here: the walk over files. It reads the segments' logs and writes new ones beside them; what stands in the log
-is not touched. It runs in a process of its own and knows nothing of the broker: no clock, no loop. What never lives
-here: what stays of a batch (`batches.py`), and how the new segments get their names (`core.log.replacing`).
-
-A transaction without an end keeps the segments from its first record on out of the round: nobody knows yet what
-becomes of it.
+It runs in the cleaner process, writes new files next to the segments, and never changes the log itself. Segments from
+the start of an open transaction on are excluded, since its outcome is unknown.
 """
 
 from __future__ import annotations
@@ -33,7 +29,7 @@ IO_BYTES_MIN = 64 * KIB
 
 
 class Round:
-    """See the module. `run` once; it raises OSError and CorruptData. `spent` hears of the bytes read and written."""
+    """Call `run` once; it raises OSError and CorruptData. `spent` is called with the bytes read and written."""
 
     def __init__(self, files: Files, job: Job, spent: Callable[[int], None]) -> None:
         self._files = files
@@ -46,13 +42,13 @@ class Round:
         self._read = self._kept = self._before = self._after = 0
 
     def run(self) -> Iterator[Report]:
-        """Each group's report once its files are on the disk, then the round's."""
+        """Yield a report for each group once its files are synced, then one for the round."""
         job = self._job
         self._aborted = self._aborted_transactions()
         upto, found = self._index()
         end_offset = max(found.latest + 1, job.first_dirty)
         if found.latest < 0 and upto > job.first_dirty and found.count:
-            raise CorruptData(f"{found.capacity} keys are too few for one batch: log.cleaner.dedupe.buffer.size")
+            raise CorruptData(f"a batch has more than {found.capacity} keys: raise log.cleaner.dedupe.buffer.size")
         segments = [segment for segment in job.segments if segment.base_offset < end_offset]
         rules = Rules(job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED, job.keeps_deletions)
         transactions = Transactions(self._aborted)
@@ -78,26 +74,26 @@ class Round:
         return found
 
     def _index(self) -> tuple[int, OffsetMap]:
-        """The end of what may be cleaned, and the newest offset of each key of its dirty part."""
+        """Build the offset map. Returns the end of the cleanable range and the map."""
         job, upto = self._job, self._job.upto
         found = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
         first_open = self._fill(found, upto)
         if first_open is None:
             return upto, found
-        # All that began before the oldest open one have ended somewhere in the job, so this is the last look: others
-        # may be open where that segment begins, as always under load, but how they end is known.
+        # Transactions older than the oldest open one end within the job, so a second pass is enough. Under load others
+        # are still open at that segment's start, but their outcome is known.
         bases = [segment.base_offset for segment in job.segments]
         upto = max(bases[max(bisect_right(bases, first_open) - 1, 0)], job.first_dirty)
-        del found  # there is no room for two
+        del found  # two maps do not fit into memory
         found = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
-        if upto > job.first_dirty:  # else it is open in the segment within which the dirty part begins
+        if upto > job.first_dirty:  # otherwise it began in the first dirty segment
             self._fill(found, upto)
         return upto, found
 
     def _fill(self, found: OffsetMap, upto: int) -> int | None:
-        """Put the keys of the dirty part into `found`; where an open transaction began, if there is one.
+        """Add the dirty range's keys to `found`. Returns the first offset of the oldest open transaction, if any.
 
-        When the map is full, what follows is only asked how the transactions ended that are open there.
+        Once the map is full, later batches are read only to learn how the open transactions end.
         """
         job = self._job
         transactions = Transactions(self._aborted)
@@ -122,7 +118,7 @@ class Round:
     def _clean_group(
         self, group: list[SourceSegment], found: OffsetMap, transactions: Transactions, rules: Rules
     ) -> bool:
-        """Write the cleaned segment of a group; False if it would be what is there already."""
+        """Write the compacted segment of a group. Returns False if it equals the original."""
         job = self._job
         transactions.kept = []
         changed = len(group) > 1
@@ -155,7 +151,7 @@ class Round:
         return changed
 
     def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, Header]]:
-        """The segment's batches. Raises CorruptData where none stands, OSError."""
+        """The segment's batches. Raises DamagedSegment for an invalid one, OSError."""
         path = self._path(segment, LOG_SUFFIX)
         least, end = segment.base_offset, self._ends[segment.base_offset]
         handle = self._files.open_read(path)
@@ -169,11 +165,9 @@ class Round:
                 header: Header = HEADER.unpack_from(chunk, begin)
                 size = header[LENGTH] + LENGTH_FROM
                 if header[MAGIC_BYTE] != MAGIC or size < HEADER_SIZE or position + size > segment.size:
-                    raise DamagedSegment(f"{path}: no whole batch of version {MAGIC} stands at byte {position}")
+                    raise DamagedSegment(f"{path}: no complete batch of version {MAGIC} at byte {position}")
                 if not least <= header[BASE_OFFSET] <= header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] < end:
-                    raise DamagedSegment(
-                        f"{path}: offset {header[BASE_OFFSET]} at byte {position} does not belong there"
-                    )
+                    raise DamagedSegment(f"{path}: offset {header[BASE_OFFSET]} at byte {position} is out of order")
                 least = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
                 if len(chunk) - begin < size:
                     chunk, begin = self._chunk(handle, position, segment.size, max(size, self._io_bytes)), 0

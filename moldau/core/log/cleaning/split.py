@@ -1,7 +1,6 @@
-"""Finding the keys and borders of records in the unpacked content of a batch.
+"""Finds the keys and boundaries of the records in a decompressed batch.
 
-Lives here: the one loop that looks at every record of a compacted log, so it is written for speed: nothing is
-called and nothing made but the key. What never lives here: which record stays.
+This loop visits every record of a compacted log, so it avoids calls and allocates only the key.
 
     length | attributes 1 byte | timestamp delta | offset delta | key length | key | value length | value | headers
 
@@ -16,23 +15,23 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.primitives import read_zigzag, read_zigzag64
 
-# A small batch may unpack to millions of records: so many are looked at together.
+# Records per chunk: a small batch may decompress to millions of them.
 MOST = 20_000
 
-_BROKEN = "a record is longer than its batch, or than it says"
+_BROKEN = "a record exceeds its batch or its declared length"
 
 
 class Records(NamedTuple):
-    """What cleaning has to know of some records that follow each other.
+    """Keys, offset deltas and boundaries of consecutive records.
 
-    `ends[n]` is where record `n` ends in the content; it begins where the one before it ends, the first at `begin`.
+    Record `n` ends at `ends[n]` and starts where the previous one ends; the first starts at `begin`.
     """
 
     begin: int
     keys: list[bytes | None]
     deltas: list[int]
     ends: list[int]
-    tombstones: list[int]  # numbers of those without a value
+    tombstones: list[int]  # indexes of the records with a null value
 
 
 def split(data: bytes, count: int, most: int = MOST) -> Iterator[Records]:
@@ -97,7 +96,7 @@ def _split(data: bytes, begin: int, count: int) -> Records:
 
 
 def timestamp_delta(data: bytes, start: int) -> tuple[int, int, int]:
-    """Of the record at `start`: its timestamp delta, and where that begins and ends. Raises CorruptData."""
+    """The timestamp delta of the record at `start`, with the start and end of its encoding. Raises CorruptData."""
     try:
         _, position = read_zigzag(data, start)
         begin = position + 1

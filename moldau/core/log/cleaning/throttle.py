@@ -1,7 +1,4 @@
-"""A bound on how fast cleaning reads and writes.
-
-Lives here: how long to sleep after so many bytes. Time and sleep are arguments.
-"""
+"""Limits the I/O rate of the log cleaner."""
 
 from __future__ import annotations
 
@@ -13,12 +10,12 @@ CHECK_MS = 300
 
 
 class Throttle:
-    """Call `spent` with what was read or written; it sleeps when that was too much for the time it took."""
+    """Call `spent` with the bytes read or written; it sleeps as needed to keep the rate."""
 
     __slots__ = ("_bytes", "_clock", "_rate", "_sleep", "_started_ms")
 
     def __init__(self, bytes_per_second: float, clock: Clock, sleep: Callable[[float], None]) -> None:
-        """`sleep` takes seconds. A byte a second is the least."""
+        """`sleep` takes seconds. The minimum rate is one byte per second."""
         self._rate = max(bytes_per_second, 1.0)
         self._clock = clock
         self._sleep = sleep

@@ -1,11 +1,6 @@
-"""Transactions as cleaning sees them: whose records were aborted, and which markers are still needed.
+"""Tracks transactions during compaction: which batches were aborted, and which markers are still needed.
 
-Lives here: Kafka's index of aborted transactions, and the state that a walk over the batches of a log keeps. Records
-of an aborted transaction go at once; a marker goes once no batch of its transaction was seen before it. What never
-lives here: the walk, and the delete horizon of a marker.
-
-    .txnindex, entries in the order of their last offset:
-    version int16 = 0 | producer id int64 | first offset int64 | last offset int64 | last stable offset int64
+Aborted records are removed at once. A marker can be removed once no batch of its transaction precedes it.
 """
 
 from __future__ import annotations
@@ -36,9 +31,9 @@ def marker_type(data: bytes) -> int | None:
 
 
 class Transactions:
-    """The state behind the batches that were walked over, in the order of their offsets.
+    """The transaction state while batches are scanned in offset order.
 
-    `kept`: aborted transactions whose marker stays since batches of theirs were seen: the new .txnindex.
+    `kept` is the new transaction index: aborted transactions whose marker stays because their batches were seen.
     """
 
     __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept")
@@ -46,18 +41,18 @@ class Transactions:
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         self._heap = list(aborted)
         heapify(self._heap)
-        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}  # by producer: and whether a batch was seen
+        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}  # by producer id, with whether a batch was seen
         self._committed: set[int] = set()
-        self._open: dict[int, int] = {}  # by producer: where it began
+        self._open: dict[int, int] = {}  # first offset by producer id
         self.kept: list[AbortedTransaction] = []
 
     @property
     def first_open(self) -> int | None:
-        """Where the oldest transaction began that no marker has ended."""
+        """The first offset of the oldest open transaction."""
         return min(self._open.values(), default=None)
 
     def batch(self, producer_id: int, base_offset: int, last_offset: int) -> bool:
-        """A transactional batch of records; True if it was aborted."""
+        """Track a transactional data batch. Returns True if it was aborted."""
         self._begin_up_to(last_offset)
         self._open.setdefault(producer_id, base_offset)
         known = self._aborted.get(producer_id)
@@ -68,7 +63,7 @@ class Transactions:
         return True
 
     def marker(self, producer_id: int, last_offset: int, kind: int | None) -> bool:
-        """A control batch; True if nothing needs it any more but its delete horizon."""
+        """Track a control batch. Returns True if it may be removed after its delete horizon."""
         self._begin_up_to(last_offset)
         if kind is None:
             return True  # emptied by an earlier cleaning

@@ -1,1 +1,1 @@
-"""Conditional append: which version each key of a partition is at, and what records claim to become."""
+"""Conditional append: tracks each key's version and checks the versions that records claim."""

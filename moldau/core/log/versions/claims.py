@@ -1,9 +1,7 @@
-"""What the records of a conditional topic claim, in their headers.
+"""Reads the version claims from the record headers of a conditional topic.
 
-    moldau.version   the version that the record's key is at afterwards: 1 for its first record. ASCII digits
-    moldau.id        of the append (or event), so that it can be sent again safely. At most 36 bytes; may be missing
-
-Lives here: reading these out of a batch. Whether a claim is true is `index.py`'s.
+moldau.version   the key's version after this record, in ASCII digits; 1 for its first record
+moldau.id        optional id of the append or event, which makes retries safe; at most 36 bytes
 """
 
 from __future__ import annotations
@@ -21,20 +19,20 @@ ID_HEADER = b"moldau.id"
 ID_BYTES_MAX = 36
 VERSION_DIGITS_MAX = 18
 
-NO_KEY = "A record needs a key here: moldau.append.condition=key-version"
+NO_KEY = "A record needs a key because the topic has moldau.append.condition=key-version"
 NO_VERSION = (
-    "A record needs the header moldau.version here, the version that its key is at afterwards: 1 for the first "
+    "A record needs the header moldau.version with the new version of its key, 1 for the first record "
     "(moldau.append.condition=key-version)"
 )
-BAD_VERSION = "The header moldau.version is a whole number from 1 on, in digits, and stands once"
-BAD_ID = f"The header moldau.id has 1 to {ID_BYTES_MAX} bytes, and stands once"
+BAD_VERSION = "The header moldau.version must be a positive integer in decimal digits, and appear only once"
+BAD_ID = f"The header moldau.id must have 1 to {ID_BYTES_MAX} bytes, and appear only once"
 
 ONE_BYTE = 127  # a varint's last byte is no larger
 ZERO = ord("0")
 
 
 class Claim(NamedTuple):
-    """A record that says it is version `version` of `key`. `id` is empty where it has none."""
+    """A record's claim to be version `version` of `key`. `id` is empty if it has none."""
 
     key: bytes
     version: int
@@ -42,7 +40,7 @@ class Claim(NamedTuple):
 
 
 class Claimed(bytes):
-    """A batch whose records were read already."""
+    """A batch whose claims are already parsed."""
 
     claims: list[Claim]
 
@@ -54,7 +52,7 @@ class Claimed(bytes):
 
 
 def claims_of(batch: bytes) -> list[Claim] | Refusal:
-    """What the records of a whole batch claim. Raises CorruptData, IndexError for what holds no records."""
+    """The claims of a batch's records."""
     if type(batch) is Claimed:
         return batch.claims
     header = HEADER.unpack_from(batch)
@@ -64,9 +62,9 @@ def claims_of(batch: bytes) -> list[Claim] | Refusal:
 
 
 def read_claims(data: bytes, count: int) -> list[Claim] | Refusal:
-    """What `count` unpacked records claim. Raises CorruptData, IndexError for what is no record.
+    """The claims of `count` decompressed records. Raises CorruptData, IndexError.
 
-    On the way of each append: numbers of one byte, which most are, are read in place.
+    This runs for every append, so one-byte varints are read inline.
     """
     claims: list[Claim] = []
     wrong: list[tuple[int, str]] = []
@@ -77,7 +75,7 @@ def read_claims(data: bytes, count: int) -> list[Claim] | Refusal:
         if length < 0 or stop > len(data):
             raise CorruptData("a record is longer than its batch")
         position += 1  # attributes: none is defined
-        while data[position] > ONE_BYTE:  # the time
+        while data[position] > ONE_BYTE:  # the timestamp delta
             position += 1
         _, position = read_zigzag(data, position + 1)
         size, position = read_zigzag(data, position)
@@ -85,7 +83,7 @@ def read_claims(data: bytes, count: int) -> list[Claim] | Refusal:
         size, position = read_zigzag(data, position + size if size > 0 else position)
         found, position = _read_headers(data, position + size if size > 0 else position)
         if position != stop:
-            raise CorruptData("a record has another length than it says")
+            raise CorruptData("a record does not match its declared length")
         if key is None:
             wrong.append((number, NO_KEY))
         elif isinstance(found, str):
@@ -93,14 +91,14 @@ def read_claims(data: bytes, count: int) -> list[Claim] | Refusal:
         else:
             claims.append(Claim(key, *found))
     if position != len(data):
-        raise CorruptData("a batch holds more than its records")
+        raise CorruptData("a batch has bytes after its last record")
     if wrong:
         return Refusal(ErrorCode.INVALID_RECORD, wrong[0][1], tuple(wrong))
     return claims
 
 
 def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes] | str, int]:
-    """Version and id, or what is wrong with them; and where the headers end."""
+    """(version, id) or an error message, and the end position of the headers."""
     count, position = read_zigzag(data, position)
     if count < 0:
         raise CorruptData("a record cannot hold so many headers")

@@ -1,14 +1,11 @@
-"""Which version each key of a partition is at: the index that a conditional append is decided on.
+"""The current version of each key in a partition, against which conditional appends are checked. No I/O.
 
-The index is a function of the log between its start and its end, without the records of aborted transactions. So a
-start makes it again, and every replica would have the same. A record is taken if the version that it claims follows
-that of its key. A batch is taken as a whole or not at all.
+The index is derived from the log between its start and end offsets, without aborted transactions, so every start and
+every replica builds the same one. A record is accepted if its version follows its key's. A batch is accepted or
+rejected as a whole.
 
-Lives here: that function, the decision, and the ways back (an abort, a write that failed). Pure. What never lives
-here: the log, files, how clients are answered.
-
-An entry has the key's version, the offset of its newest record, and a digest of the ids that the key's records had
-in that record's batch (0 where one had none): the same batch sent again is known by it.
+An entry holds the key's version, the offset of its latest record, and a digest of the key's record ids in that batch (0
+if any had none). The digest identifies a retry of the same batch.
 """
 
 from __future__ import annotations
@@ -36,7 +33,7 @@ KEYS_MAX = 1_000_000
 
 
 class _Open:
-    """An open transaction: where it began, and what its keys had before it."""
+    """An open transaction: its first offset, and the previous entries of its keys."""
 
     __slots__ = ("before", "first_offset")
 
@@ -46,7 +43,7 @@ class _Open:
 
 
 class _Step(NamedTuple):
-    """What one batch changed, so that it can be taken back."""
+    """The changes of one batch, for a rollback."""
 
     offset: int
     producer_id: int
@@ -56,9 +53,9 @@ class _Step(NamedTuple):
 
 
 class VersionIndex:
-    """See the module; of partition `partition` of `partitions`.
+    """The index of one of a topic's `partitions`, with at most `keys_max` keys.
 
-    `start_offset`: records below it are gone, and so are keys that have no newer one. `keys_max`: no more are taken.
+    A key whose latest record is below `start_offset` counts as deleted.
     """
 
     __slots__ = (
@@ -90,7 +87,7 @@ class VersionIndex:
         return len(self._entries)
 
     def version(self, key: bytes) -> int:
-        """The version that `key` is at, counting open transactions; 0 for none."""
+        """The current version of `key`, including open transactions; 0 if it has none."""
         entry = self._entries.get(key)
         if entry is None:
             return 0
@@ -103,9 +100,9 @@ class VersionIndex:
         return {key: (version, offset) for key, (version, offset) in found.items() if offset >= self.start_offset}
 
     def judge(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
-        """Decide on a batch: None to append it, the base offset where it is in the log already, or why not.
+        """Check a batch. Returns None to append it, its base offset if it is a duplicate, or a rejection.
 
-        `producer_id`: of a transactional batch.
+        `producer_id` is given only for a transactional batch.
         """
         seen: dict[bytes, int] = {}
         for number, (key, version, _) in enumerate(claims):
@@ -135,19 +132,19 @@ class VersionIndex:
         if len(self._entries) >= self.keys_max and key not in self._entries:
             self._purge()
             if len(self._entries) >= self.keys_max:
-                text = f"This partition has {self.keys_max} keys, and no more are taken: moldau.append.keys.max"
+                text = f"This partition has {self.keys_max} keys, the limit set by moldau.append.keys.max"
                 return Refusal(ErrorCode.POLICY_VIOLATION, text, ((number, text),))
         return None
 
     def _purge(self) -> None:
-        """Forget keys that are gone with their records."""
+        """Remove the keys whose records were deleted."""
         start = self.start_offset
         if self._purged_at < start:
             self._purged_at = start
             self._entries = {key: entry for key, entry in self._entries.items() if ENTRY.unpack(entry)[1] >= start}
 
     def _same_batch(self, claims: Sequence[Claim]) -> int | None:
-        """The base offset of the batch with just these claims, while it is the newest of all its keys."""
+        """The base offset of a batch with exactly these claims, if it is still the latest for all its keys."""
         base: int | None = None
         for key, (number, version, digest) in _newest(claims).items():
             entry = self._entries.get(key)
@@ -161,7 +158,7 @@ class VersionIndex:
         return base if base is not None and base >= self.start_offset else None
 
     def take(self, claims: Sequence[Claim], base_offset: int, producer_id: int = NO_PRODUCER) -> None:
-        """A batch is in the log, at `base_offset`."""
+        """Apply a batch that was appended at `base_offset`."""
         entries = self._entries
         replaced: list[tuple[bytes, Entry | None]] = []
         held: list[bytes] = []
@@ -183,7 +180,7 @@ class VersionIndex:
         self._steps.append(_Step(base_offset, producer_id, replaced, held))
 
     def end(self, producer_id: int, offset: int, *, commit: bool) -> None:
-        """A marker is in the log, at `offset`: the producer's transaction is over."""
+        """Apply the marker at `offset`, which ends the producer's transaction."""
         transaction = self._open.pop(producer_id, None)
         if transaction is None:
             return
@@ -198,13 +195,13 @@ class VersionIndex:
         self._steps.append(_Step(offset, producer_id, replaced, ended=transaction))
 
     def settle(self, written_offset: int) -> None:
-        """Everything below `written_offset` is in the file, and is not taken back any more."""
+        """Drop the undo data below `written_offset`, which can no longer be rolled back."""
         steps = self._steps
         while steps and steps[0].offset < written_offset:
             steps.popleft()
 
     def take_back(self, end_offset: int) -> None:
-        """The log ends at `end_offset` again: what came behind it could not be written."""
+        """Roll back to `end_offset` after a failed write."""
         steps = self._steps
         while steps and steps[-1].offset >= end_offset:
             step = steps.pop()
@@ -226,16 +223,16 @@ class VersionIndex:
         else:
             self._entries[key] = entry
 
-    # -- saving: see `saved.py`
+    # -- saving
 
     def replay_from(self, written_offset: int) -> int:
-        """From where on the log has to be read again by who has all entries of `settled` as of now."""
+        """The offset from which the log must be replayed on top of the current `settled` entries."""
         firsts = [transaction.first_offset for transaction in self._open.values()]
         firsts += [step.ended.first_offset for step in self._steps if step.ended is not None]
         return min([written_offset, *firsts])
 
     def settled(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        """The entries of `keys` without what is not written yet, and without open transactions."""
+        """The entries of `keys`, excluding unwritten batches and open transactions."""
         before: dict[bytes, Entry | None] = {}
         for transaction in self._open.values():
             before.update(transaction.before)
@@ -249,12 +246,12 @@ class VersionIndex:
         return [(key, entry) for key, entry in found if entry is not None]
 
     def take_changed(self, *, whole: bool = False) -> list[bytes]:
-        """The keys to save, or all for a `whole` file; none counts as changed any more."""
+        """Return the changed keys, or all keys for a `whole` file, and reset the changes."""
         keys, self.changed = list(self._entries if whole else self.changed), {}
         return keys
 
     def to_save(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        """What `settled` gives of `keys`. Those that have newer entries count as changed again."""
+        """The `settled` entries of `keys`. Keys with newer entries are marked as changed again."""
         found = self.settled(keys)
         for step in self._steps:
             changed = step.replaced if step.ended is None else step.ended.before.items()
@@ -262,12 +259,12 @@ class VersionIndex:
         return found
 
     def load(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
-        """Take entries that were saved, before the log behind them is replayed."""
+        """Load saved entries, before the rest of the log is replayed."""
         self._entries.update(entries)
 
 
 def _newest(claims: Sequence[Claim]) -> dict[bytes, tuple[int, int, int]]:
-    """Of each key of a batch: the number of its newest record, that one's version, and the digest of its ids."""
+    """By key: the index of its last record in the batch, that record's version, and the digest of its ids."""
     if len(claims) == 1:
         key, version, id = claims[0]
         return {key: (0, version, _digest([id]))}

@@ -1,10 +1,8 @@
-"""A partition's version index on the disk: loaded when the partition is led, saved as it changes.
+"""Loads and incrementally saves the version index of a partition.
 
-Lives here: when what is written, and what a start replays: the log since the last round of chunks, which is a few
-megabytes, whatever was killed. The file's form is `saved.py`'s, the index `index.py`'s.
-
-A round saves the keys that changed since the last one, some at a time. Now and then it saves all of them into a new
-file, so that the file does not grow beyond a few times the index.
+A round appends the keys that changed since the last one, a chunk at a time. A start replays only the log after the last
+round, a few megabytes even after a crash. Occasionally a round writes all keys to a new file, so that the file stays
+within a few times the size of the index.
 """
 
 from __future__ import annotations
@@ -35,16 +33,16 @@ CHUNK_KEYS = 2_048  # about a millisecond
 SPARE_ENTRIES = 65_536  # of a file, beyond twice the index
 
 SLICE_BYTES = 64 * KIB  # of the log, replayed at once
-RECORD_BYTES = 64  # what a record counts at least: compressed, it takes no less time
+RECORD_BYTES = 64  # minimum size counted per record: compression does not make it faster
 WINDOW_BYTES = MIB  # of the file, read at once
 
-UNREAD = -1  # what was saved is still to be read
+UNREAD = -1  # the file has not been read yet
 
 InBackground = Callable[[Work, Done], None]
 
 
 def learn(index: VersionIndex, batch: bytes) -> None:
-    """A stored batch, as the index has it. Raises CorruptData."""
+    """Apply a stored batch to the index. Raises CorruptData."""
     header = HEADER.unpack_from(batch)
     base_offset, _, _, _, _, attributes, delta, _, _, producer_id, _, _, _ = header
     if attributes & CONTROL:
@@ -59,7 +57,7 @@ def learn(index: VersionIndex, batch: bytes) -> None:
 
 
 class VersionKeeper:
-    """See the module. `in_background` runs what touches files only, one after the other."""
+    """Persists one index. `in_background` runs file operations in order."""
 
     __slots__ = (
         "_anew",
@@ -89,29 +87,29 @@ class VersionKeeper:
         self._position = 0  # in the file
         self._stored = 0  # entries in it
         self._replay_from = 0
-        self.offset = UNREAD  # the index has everything below, while it is loaded
+        self.offset = UNREAD  # the offset up to which the index is loaded
         self.follows = False  # another broker leads, and the index may lack the newest records
         self.replayed = 0  # records, by `load`
         self._saved_bytes = log.appended_bytes
         self._busy = False
         self._keys: list[bytes] = []  # of this round
-        self._left = 0  # of them are still to be saved
+        self._left = 0  # how many of them are not saved yet
         self._round_from = 0
         self._whole = self._anew = False  # this round writes a new file, or the next one has to
 
     def load(self) -> int:
-        """Fill the index; returns how many records had to be replayed. Blocks. Raises CorruptData, OSError."""
+        """Load the index and return the number of replayed records. Blocks. Raises CorruptData, OSError."""
         for _ in self.load_slices():
             pass
         return self.replayed
 
     def load_slices(self) -> Iterator[None]:
-        """Fill the index, some milliseconds at a time; the log gets no records meanwhile. Raises as `load`."""
+        """Load the index, yielding every few milliseconds. Nothing may be appended meanwhile. Raises like `load`."""
         yield from self.read_slices()
         yield from self.replay_slices()
 
     def read_slices(self) -> Iterator[None]:
-        """Fill the index with what was saved. Raises as `load`."""
+        """Load the saved entries. Raises like `load`."""
         log, index = self._log, self._index
         path = f"{log.directory}/{VERSIONS_FILE}"
         if log.files.exists(path):
@@ -125,7 +123,7 @@ class VersionKeeper:
                         self._position, self._replay_from = begin + chunk.end, chunk.replay_from
                         self._stored += len(chunk.entries)
                         yield
-                    if self._position == begin:  # nothing more that counts, or a chunk with very long keys
+                    if self._position == begin:  # no more valid chunks, or one larger than the window
                         if window >= size - begin:
                             break
                         window = size - begin
@@ -136,7 +134,7 @@ class VersionKeeper:
         self.offset = self._replay_from
 
     def replay_slices(self, upto: int | None = None) -> Iterator[None]:
-        """Go on with the records that came since: all of them, or those below `upto`, which are written."""
+        """Replay the later records: all of them, or those below the written offset `upto`."""
         log, index = self._log, self._index
         index.start_offset = log.start_offset
         self.offset = max(self.offset, log.start_offset)
@@ -155,24 +153,24 @@ class VersionKeeper:
                     left = SLICE_BYTES
                     yield
             if upto is None and log.written_offset < log.end_offset:
-                yield  # the last records of the old leader are on their way to the disk
+                yield  # the previous leader's last records are not written yet
             elif self.offset < written:
                 return  # compaction took the newest records
 
     def lost_file(self) -> None:
-        """The log was cut, and its file went with that: the next round writes all of it."""
+        """A truncation deleted the file, so the next round must write all keys."""
         self._left = 0
         self._index.changed.update(dict.fromkeys(self._keys))
         self._anew = True
 
     def save_some(self) -> None:
-        """Save a part of what changed, if it is time. Cheap; to be called at each append."""
+        """Save a chunk of the changes if a round is due. It is cheap; call it for each append."""
         if self._busy:
             return
         log, index = self._log, self._index
         if not self._left:
             little = log.appended_bytes - self._saved_bytes < ROUND_BYTES and len(index.changed) < ROUND_KEYS
-            if little and self._directory == log.directory:  # else it moved, and its file did not
+            if little and self._directory == log.directory:  # the file is not moved with its partition
                 return
             self._begin_round()
         self._save_chunk()
@@ -217,14 +215,14 @@ class VersionKeeper:
                 self._save_chunk()
             return
         if not self._log.deleted:
-            logger.warning("%s: versions are saved later: %s", self._log.directory, failure)
+            logger.warning("%s: saving the key versions is postponed: %s", self._log.directory, failure)
         self._left = 0
         self._index.changed.update(dict.fromkeys(self._keys))
-        self._anew = self._whole  # then the new file is begun again
+        self._anew = self._whole  # an unfinished new file starts over
 
 
 def _shorten(files: Files, path: str, size: int) -> None:
-    """Take away what speaks of records that the log has lost: it may come to have others at their offsets."""
+    """Drop the chunks that refer to lost records, whose offsets may be reused."""
     handle = files.open_write(path)
     try:
         files.truncate(handle, size)
@@ -234,7 +232,7 @@ def _shorten(files: Files, path: str, size: int) -> None:
 
 
 def _write(log: PartitionLog, path: str, position: int, content: bytes, name: str | None) -> None:
-    """On a worker: a chunk, and its file's own name when it is whole."""
+    """Write a chunk, and rename the file to `name` once it is complete. Runs on a thread."""
     files: Files = log.files
     if log.deleted:  # a directory with its old name is another log's
         raise FileNotFoundError(path)

@@ -1,16 +1,14 @@
-"""The saved form of a partition's version index: it spares a start from reading the whole log.
+"""The file format of the version index, which saves a start from replaying the whole log.
 
-One file in the partition's directory, to which chunks are appended:
+Each partition has one file, to which chunks are appended:
 
     size (uint32) | crc32c of all that follows (uint32)
     log end (int64) | replay from (int64) | count (int32), then of each key:
     key size (uint32) | key | version (int64) | offset (int64) | digest (uint64)
 
-Later entries of a key go before earlier ones. `log end` is how long the log was: a chunk that knows of more than the
-log has (after a power loss) does not count, nor what follows it. Who has read all chunks replays the log from the
-last `replay from` on; an entry that is newer than that does no harm, since replaying sets it again.
-
-Lives here: this form. When it is written is `core.replication.conditional`'s.
+A key's later entry overrides earlier ones. A chunk whose `log end` exceeds the log (after a power loss) is invalid, and
+so are all later chunks. After reading, the log is replayed from the last `replay from`. Newer entries are harmless, as
+the replay sets them again.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ _KEY_SIZE = Struct(">I")
 
 
 class Chunk(NamedTuple):
-    """Entries, and how far they go. `end` is the position behind it in the file."""
+    """Entries with the offsets that they cover. `end` is the chunk's end position in the file."""
 
     log_end: int
     replay_from: int
@@ -46,7 +44,7 @@ def encode_chunk(chunk: Chunk) -> bytes:
 
 
 def read_chunks(content: bytes, log_end: int) -> Iterator[Chunk]:
-    """The chunks that count for a log that ends at `log_end`."""
+    """The valid chunks for a log that ends at `log_end`."""
     position = 0
     while len(content) - position >= _PRELUDE.size:
         size, crc = _PRELUDE.unpack_from(content, position)

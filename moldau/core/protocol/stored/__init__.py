@@ -1,1 +1,1 @@
-"""What Kafka keeps in its internal topics and files, declared, and how it is framed there."""
+"""Declarations and framing of the records in Kafka's internal topics and files."""

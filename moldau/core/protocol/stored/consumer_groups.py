@@ -1,4 +1,4 @@
-"""The records of `__consumer_offsets` for KIP-848 consumer groups. Declarations only; framing is in `frame.py`.
+"""The records of `__consumer_offsets` for KIP-848 consumer groups.
 
 A key's record type is its `key`: 3 a group's epoch, 4 its topics (to Kafka 4.0), 5 a member, 6 the target's epoch,
 7 a member's target, 8 where a member is, 16 what a regular expression stands for.

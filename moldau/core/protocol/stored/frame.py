@@ -1,11 +1,11 @@
-"""What stands around a stored message: a metadata record's frame, a coordinator record's version.
+"""The framing of metadata and coordinator records.
 
     __cluster_metadata value     uvarint 1 | uvarint record type | uvarint version | message
     coordinator key              int16 record type | message (version 0)
     coordinator value            int16 version | message
 
-Reading raises CorruptData. A record type that we do not know is None: who replays decides what that means. Like Kafka
-we refuse bytes behind a metadata record and ignore them behind a coordinator's.
+Reading raises CorruptData. An unknown record type reads as None, and the caller decides what that means. As in Kafka,
+trailing bytes are an error in a metadata record and ignored in a coordinator record.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def decode_metadata(value: Buffer) -> Any:
         return None
     record, stop = _message(cls, version, value, position)
     if stop != len(value):
-        raise CorruptData(f"{len(value) - stop} bytes stand behind {schema_of(cls).name} v{version}")
+        raise CorruptData(f"{len(value) - stop} unexpected bytes follow {schema_of(cls).name} v{version}")
     return record
 
 

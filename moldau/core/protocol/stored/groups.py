@@ -1,4 +1,4 @@
-"""The records of `__consumer_offsets` for classic groups. Declarations only; framing is in `frame.py`.
+"""The records of `__consumer_offsets` for classic groups.
 
 A key's record type is its `key`: 0 and 1 are committed offsets, 2 is a group's metadata.
 """

@@ -1,4 +1,4 @@
-"""The records of `__cluster_metadata`. Declarations only; framing is in `frame.py`."""
+"""The records of `__cluster_metadata`."""
 
 from __future__ import annotations
 

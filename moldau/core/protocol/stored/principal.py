@@ -1,4 +1,4 @@
-"""Who asked, as one node tells another: the principal in an Envelope. Declarations only."""
+"""The principal of a forwarded request, as an Envelope carries it."""
 
 from __future__ import annotations
 

@@ -369,7 +369,7 @@ def test_a_broken_log_is_left_alone_and_said(caplog: pytest.LogCaptureFixture) -
     made.fill(60, topic="other")
     with caplog.at_level(logging.ERROR):
         made.run()
-    assert "cannot be compacted and is left alone" in caplog.text
+    assert "cannot be compacted and is skipped" in caplog.text
     assert made.log().damage is not None
     assert made.log("other").damage is None
     assert made.cleaner.stats.failures == 1
