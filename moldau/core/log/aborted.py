@@ -139,7 +139,7 @@ class AbortedIndex:
             finally:
                 self._files.close(handle)
 
-    def cut(self, offset: int) -> None:
+    def truncate(self, offset: int) -> None:
         """Keep only the entries that end below `offset`, in memory and in the file. Raises OSError."""
         keep = bisect_left(self.entries, offset, key=_last_offset)
         self.entries = self.entries[:keep]

@@ -93,7 +93,7 @@ class Hold:
             (dict(each.checkpoints.recovery_points), dict(each.checkpoints.written_points))
             for each in self._directories
         ]
-        self.cut: list[DirectoryCut] = []
+        self.directories: list[DirectoryCut] = []
         for each in self._directories:
             each.removals.holds += 1
 
@@ -101,7 +101,7 @@ class Hold:
         """Build the description, yielding after every few logs."""
         for directory, logs, points in zip(self._directories, self._taken, self._points, strict=True):
             partitions: list[PartitionCut] = []
-            self.cut.append(DirectoryCut(directory.path, partitions))
+            self.directories.append(DirectoryCut(directory.path, partitions))
             for number, taken in enumerate(logs, 1):
                 key = (taken.log.topic, taken.log.partition)
                 point = min(max(each.get(key, 0) for each in points), taken.end_offset)

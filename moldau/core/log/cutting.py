@@ -28,9 +28,9 @@ def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
     file = segment.opened()
     files.truncate(file.handle, position)
     files.sync_data(file.handle)
-    segment.offsets.cut(segment.offsets.count_while(offset, 0))
-    segment.times.cut(segment.times.count_while(offset, 1))
-    segment.aborted.cut(offset)
+    segment.offsets.truncate(segment.offsets.count_while(offset, 0))
+    segment.times.truncate(segment.times.count_while(offset, 1))
+    segment.aborted.truncate(offset)
     _bring_indexes(files, log, segment.base_offset)
     for name in files.list(log.directory):
         parsed = parse_segment_file(name)

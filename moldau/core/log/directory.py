@@ -234,7 +234,7 @@ class LogDirectory:
                 self.path,
                 len(self.logs),
                 self.recovered.scanned,
-                self.recovered.cut,
+                self.recovered.truncated,
                 self._clock.monotonic_ms() - begun_ms,
             )
 
@@ -283,10 +283,12 @@ class LogDirectory:
                 loader.prepare()
             for log, loader in loaders.items():
                 result = loader.load(silent_before_ms)
-                if result.cut:
-                    logger.warning("%s: recovery truncated %d incomplete or corrupt bytes", log.directory, result.cut)
+                if result.truncated:
+                    logger.warning(
+                        "%s: recovery truncated %d incomplete or corrupt bytes", log.directory, result.truncated
+                    )
                 self.recovered.scanned += result.scanned
-                self.recovered.cut += result.cut
+                self.recovered.truncated += result.truncated
                 self.logs[log.topic, log.partition] = log
         except OSError:
             for loader in loaders.values():
@@ -550,7 +552,7 @@ class LogDirectory:
         if self.offline or self._closing is not None:
             return
         self.removals.run(NEVER if self.reserve.given_up else now_ms)
-        self.writer.rooms.look(now_ms)
+        self.writer.preallocation_policy.look(now_ms)
         if not self.reserve.kept:
             self._take_reserve(now_ms)
         if now_ms >= self._retention_due_ms:
@@ -649,7 +651,7 @@ class LogDirectory:
         writer = self.writer
         if self._closing is None or not writer.idle:
             return
-        writer.rooms.give_up_all()
+        writer.preallocation_policy.give_up_all()
         for log in self.logs.values():
             if log.unsynced:
                 writer.request_sync(log)

@@ -90,7 +90,7 @@ class SparseIndex(ABC):
             self._files.close(handle)
         return True
 
-    def cut(self, count: int) -> None:
+    def truncate(self, count: int) -> None:
         """Keep the first `count` entries, in memory and in the file."""
         flushed = self.flushed
         self.keep(count)

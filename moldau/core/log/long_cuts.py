@@ -85,7 +85,7 @@ class LongCut:
         try:
             for segment, size in self._sizes.items():
                 segment.size = size
-                segment.offsets.cut(segment.offsets.count_while(self._offset, 0))
+                segment.offsets.truncate(segment.offsets.count_while(self._offset, 0))
             log.truncate_to(self._offset)
         except (OSError, CorruptData) as error:
             self._around.on_failure(f"{log.directory} cannot be truncated: {error}")

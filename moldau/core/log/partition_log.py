@@ -95,7 +95,7 @@ class Keeper(Protocol):
     def truncate(self, log: PartitionLog, offset: int) -> None:
         """Truncate `log` on the disk and reload it."""
 
-    def cut(self, log: PartitionLog, offset: int) -> None:
+    def truncate_async(self, log: PartitionLog, offset: int) -> None:
         """Truncate `log` without blocking the loop for long."""
 
     def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
@@ -403,7 +403,7 @@ class PartitionLog(StoredLog):
         Nothing may be read after `offset` any more. Raises OSError.
         """
         if offset < self.end_offset and self.long_cut is None:
-            self.keeper.cut(self, offset)
+            self.keeper.truncate_async(self, offset)
 
     def finish_cut(self) -> None:
         """Complete or cancel a background truncation before a role change. The log is then consistent or offline."""
@@ -613,8 +613,8 @@ class PartitionLog(StoredLog):
         if file is None or self._parts or pieces > GATHER_MAX:
             return 0
         size = self._position - self._gather_start
-        if segment.room is not None:
-            segment.room.write(gather, self._gather_start)
+        if segment.preallocation is not None:
+            segment.preallocation.write(gather, self._gather_start)
         elif self.files.writev(file.handle, gather if pieces == _ONE_BATCH else joined(gather, size)) != size:
             self.files.truncate(file.handle, self._gather_start)
             return 0
@@ -667,9 +667,9 @@ class PartitionLog(StoredLog):
             self.segments.pop().close()
         active = self.segments[-1]
         active.max_timestamp, active.max_timestamp_offset = run.mark
-        active.offsets.cut(active.offsets.count_while(written, 0))
-        active.times.cut(active.times.count_while(written, 1))
-        active.aborted.cut(written)
+        active.offsets.truncate(active.offsets.count_while(written, 0))
+        active.times.truncate(active.times.count_while(written, 1))
+        active.aborted.truncate(written)
         self.snapshots = [snapshot for snapshot in self.snapshots if snapshot[0] <= written]
         self.leader_epochs.truncate_to(written)
         self.end_offset = written
@@ -678,20 +678,20 @@ class PartitionLog(StoredLog):
     def make_room(self) -> None:
         """Preallocate space in the active segment. No write may be in flight."""
         segment = self._active
-        if segment.room is None and segment.size:
-            segment.room = Room(self.files, segment.path(), segment.size)
+        if segment.preallocation is None and segment.size:
+            segment.preallocation = Room(self.files, segment.path(), segment.size)
 
     def give_up_room(self, segment: Segment | None = None) -> None:
         """Trim the preallocated space of `segment` (default: the active one). No write to it may be pending."""
         segment = segment or self._active
-        if segment.room is None:
+        if segment.preallocation is None:
             return
         try:
-            segment.room.give_up(segment.size)
+            segment.preallocation.give_up(segment.size)
         except OSError as error:
             self.keeper.lose(f"{segment.path()} cannot be trimmed to its content: {error}")
             return
-        segment.room = None
+        segment.preallocation = None
         self.unsynced[segment] = None  # or a power loss could restore zeros in the middle of the log
 
     def flush_ms_due(self, now_ms: int) -> bool:
@@ -730,6 +730,6 @@ class PartitionLog(StoredLog):
         """Close all handles."""
         for segment in self.segments:
             segment.close()
-            if segment.room is not None:
-                segment.room.close()
-                segment.room = None
+            if segment.preallocation is not None:
+                segment.preallocation.close()
+                segment.preallocation = None

@@ -66,7 +66,7 @@ class Recovered:
     """The bytes that recovery scanned and truncated."""
 
     scanned: int = 0
-    cut: int = 0
+    truncated: int = 0
 
 
 class Hints(NamedTuple):
@@ -338,8 +338,8 @@ class Loader:
             times.clear()
             return 0
         if not segment.size:
-            offsets.cut(0)
-            times.cut(0)
+            offsets.truncate(0)
+            times.truncate(0)
             return 0
         offsets.keep(min(offsets.count_while(trusted, 0), offsets.count_while(segment.size, 1)))
         last = offsets.last
@@ -368,7 +368,7 @@ class Loader:
         for segment in segments:
             # Aborts before the snapshot come from the files; later ones are replayed.
             segment.aborted.load()
-            segment.aborted.cut(self._replayed_to)
+            segment.aborted.truncate(self._replayed_to)
         for number in range(first + 1):
             segment = segments[number]
             if number < first and segments[number + 1].base_offset <= self._replayed_to:
@@ -424,7 +424,7 @@ class Loader:
 
     def _cut_segment(self, segment: Segment, scan: BatchScan) -> None:
         lost = segment.size - scan.position
-        self.result.cut += lost
+        self.result.truncated += lost
         logger.warning(
             "%s: truncated at byte %d, offset %d, removing %d bytes: %s",
             segment.path(),
@@ -438,7 +438,7 @@ class Loader:
 
     def _cut(self, segments: list[Segment], keep: int, why: str) -> list[Segment]:
         for segment in segments[keep:]:
-            self.result.cut += segment.size
+            self.result.truncated += segment.size
             logger.warning("%s is removed (%d bytes): %s", segment.path(), segment.size, why)
             self._remove(segment)
         return segments[:keep]

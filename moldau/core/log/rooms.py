@@ -19,14 +19,14 @@ class Rooms:
 
     def __init__(self, files: Files) -> None:
         # A custom `Files` may need to see every append as a `writev`.
-        self._wanted = getattr(files, "makes_room", False)
+        self._wanted = getattr(files, "supports_preallocation", False)
         self._appends: dict[PartitionLog, int] = {}
         self._seen: dict[PartitionLog, int] = {}  # preallocated logs: end offset at the last check
         self._looked_ms = 0
 
     def appended(self, log: PartitionLog) -> None:
         """Count a small write to a durable log."""
-        if log.segments[-1].room is not None or not self._wanted:
+        if log.segments[-1].preallocation is not None or not self._wanted:
             return
         appends = self._appends[log] = self._appends.get(log, 0) + 1
         if appends < APPENDS_FIRST or len(self._seen) >= ROOMS_MAX:
@@ -45,7 +45,7 @@ class Rooms:
         self._looked_ms = now_ms
         self._appends.clear()
         for log, seen in list(self._seen.items()):
-            if log.written_offset == seen or log.segments[-1].room is None:
+            if log.written_offset == seen or log.segments[-1].preallocation is None:
                 self._give_up(log)
             else:
                 self._seen[log] = log.written_offset

@@ -82,8 +82,8 @@ def write_run(files: Files, run: Run) -> None:
             if segment.file is None:
                 _make_directory(files, run.source, segment, first=part is run.parts[0])
             handle = segment.opened(files).handle
-            if segment.room is not None:
-                segment.room.write(part.pieces, part.position)
+            if segment.preallocation is not None:
+                segment.preallocation.write(part.pieces, part.position)
             else:
                 _write(files, handle, part.pieces, part.size)
     except OSError as error:

@@ -80,8 +80,8 @@ class Segment:
         "max_timestamp",
         "max_timestamp_offset",
         "offsets",
+        "preallocation",
         "proof",
-        "room",
         "size",
         "suffix",
         "times",
@@ -96,7 +96,7 @@ class Segment:
         self.proof: Proof | None = None  # for bytes from an earlier run; None if there are none
         self.durable = False  # whether the directory's entry of its file was synced
         self.file: OpenFile | None = None
-        self.room: Room | None = None  # if set, all appends go through it
+        self.preallocation: Room | None = None  # if set, all appends go through it
         self.offsets = OffsetIndex(files, self.path(INDEX_SUFFIX), base_offset)
         self.times = TimeIndex(files, self.path(TIME_INDEX_SUFFIX), base_offset)
         self.aborted = AbortedIndex(files, self.offsets)

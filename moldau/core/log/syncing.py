@@ -95,7 +95,7 @@ class SyncRounds:
         self.stopped = False
         self.saves_epochs = True
         self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
-        self.solitude: Solitude | None = None  # None: rounds never run on the loop
+        self.inline_policy: Solitude | None = None  # None: rounds never run on the loop
         self._gather_bytes = 0  # the next round lingers for this many bytes
         self._gather_turns = 0  # but for at most this many loop turns
         self._polling = False
@@ -129,7 +129,7 @@ class SyncRounds:
         """Begin a round over everything that waits for one, unless one runs."""
         if not self._wanted or self.running is not None or self.stopped:
             return
-        alone = self.solitude is not None and self.solitude.holds
+        alone = self.inline_policy is not None and self.inline_policy.holds
         if self._new_bytes < self._gather_bytes and not alone and self._waits_for_company():
             return
         wanted, later = self._wanted, self._in_other_round()
@@ -239,8 +239,8 @@ class SyncRounds:
         took_ms = self._clock.monotonic_ms() - self._started_ms
         if self.on_timed is not None:
             self.on_timed(took_ms)
-        if self.solitude is not None:
-            self.solitude.ended(took_ms)
+        if self.inline_policy is not None:
+            self.inline_policy.ended(took_ms)
         if self.stopped:
             return
         if failure is not None:

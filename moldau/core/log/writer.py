@@ -65,7 +65,7 @@ class LogWriter:
         self.offline = False
         self.exposure = Exposure()
         self.reserve = Reserve(files, "", 0)
-        self.rooms = Rooms(files)
+        self.preallocation_policy = Rooms(files)
         self._full = False
         self._full_logged_ms: int | None = None
         self.durable_rounds: SyncRounds
@@ -110,7 +110,7 @@ class LogWriter:
         """Truncate `log` on the disk and reload it. Blocks. Raises OSError."""
         self.on_truncate(log, offset)
 
-    def cut(self, log: PartitionLog, offset: int) -> None:
+    def truncate_async(self, log: PartitionLog, offset: int) -> None:
         """Truncate `log` without blocking the loop for long. Raises OSError."""
         self.on_cut(log, offset)
 
@@ -307,7 +307,7 @@ class LogWriter:
             log.in_flight = run
             self._in_flight[log] = None
             files += [part.segment.file for part in run.parts if part.segment.file is not None]
-            files += [part.segment.room.file for part in run.parts if part.segment.room is not None]
+            files += [part.segment.preallocation.file for part in run.parts if part.segment.preallocation is not None]
         for file in files:
             file.retain()  # a descriptor closed meanwhile could be reused for another file
         self._worker.submit(partial(_write_all, runs, self.reserve), partial(self._worker_done, runs, files))
@@ -370,7 +370,7 @@ class LogWriter:
         if log.durable:
             self.durable_rounds.add(log, size)
             if size <= SMALL_BYTES:
-                self.rooms.appended(log)
+                self.preallocation_policy.appended(log)
         else:
             if not log.leader_epochs.saved:
                 self.on_epoch(log)

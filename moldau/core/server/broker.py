@@ -392,7 +392,7 @@ class Broker:
         self._connections.limit_clients(self.controller.image.quotas)
         for directory in self._opened:
             directory.writer.on_behind = self._pace_connections
-            directory.writer.durable_rounds.solitude = Solitude(self._connections)
+            directory.writer.durable_rounds.inline_policy = Solitude(self._connections)
         self.monitoring = Monitoring(services, self._connections, lambda: self._opened)
         services.trial = self._try
         self.tls = Tls(self._loop, self._clock, self.configs.tls_limits, self.configs.tls)
@@ -548,8 +548,8 @@ class Broker:
         self._look_at_room(now_ms)
         nodes = {*self.controller.image.brokers, *self.controller.quorum.voters.ids}
         for directory in self._opened:
-            if directory.writer.durable_rounds.solitude is not None:
-                directory.writer.durable_rounds.solitude.other_nodes = nodes != {self.configs.broker.node_id}
+            if directory.writer.durable_rounds.inline_policy is not None:
+                directory.writer.durable_rounds.inline_policy.other_nodes = nodes != {self.configs.broker.node_id}
         if now_ms >= self._housekeeping_due_ms:
             self._housekeeping_due_ms = now_ms + HOUSEKEEPING_MS
             self.directories.housekeeping()

@@ -102,7 +102,7 @@ class Control:
                         hold = Hold(self._directories())
                         for _ in hold.describe():
                             await asyncio.sleep(0)
-                        await _answer(writer, hold.cut)
+                        await _answer(writer, hold.directories)
                     elif request == "changed" and hold is not None:
                         await _answer(writer, hold.changed())
                     elif request == "release" and hold is not None:

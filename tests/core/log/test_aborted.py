@@ -35,9 +35,9 @@ def test_flush_load_cut() -> None:
     files.write_file(index.path, content)
     index.mark_flushed(len(content))
     assert (index.flushed, index.unflushed(99)) == (2, encode_aborted(ENTRIES[2:]))
-    index.cut(25)
+    index.truncate(25)
     assert (index.entries, index.flushed) == (ENTRIES[:2], 2)
-    index.cut(10)
+    index.truncate(10)
     files.crash()
     assert files.read_file(index.path) == encode_aborted(ENTRIES[:1]), "a power loss brings nothing back"
     again = AbortedIndex(files, OffsetIndex(files, "/d.index/0.index", 0))

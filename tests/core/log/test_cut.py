@@ -22,7 +22,7 @@ def filled(count: int = 5) -> Rig:
 def described(hold: Hold) -> DirectoryCut:
     for _ in hold.describe():
         pass
-    (cut,) = hold.cut
+    (cut,) = hold.directories
     return cut
 
 
@@ -67,7 +67,7 @@ def test_many_logs_are_described_in_pieces() -> None:
     rig.settle()
     hold = Hold([rig.directory])
     assert len(list(hold.describe())) == 2
-    assert len(hold.cut[0].partitions) == 2 * SLICE + 1
+    assert len(hold.directories[0].partitions) == 2 * SLICE + 1
 
 
 def test_files_that_have_to_go_stay_until_the_release() -> None:

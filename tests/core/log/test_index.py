@@ -91,7 +91,7 @@ def test_what_is_not_written_yet_is_not_flushed() -> None:
     index = offsets(5)
     assert len(index.unflushed(BASE + 20)) == 2 * 8
     flush(index, BASE + 20)
-    index.cut(index.count_while(BASE + 20, 0))
+    index.truncate(index.count_while(BASE + 20, 0))
     assert index.entries() == [(BASE, 0), (BASE + 10, 100)]
     index.append(BASE + 15, 150)
     flush(index)
@@ -104,12 +104,12 @@ def test_cutting(flushed: int) -> None:
     flush(index, BASE + 10 * flushed)
     assert index.count_while(BASE + 30, 0) == 3
     assert index.count_while(150, 1) == 2
-    index.cut(9)
+    index.truncate(9)
     assert len(index) == 5
-    index.cut(3)
+    index.truncate(3)
     assert index.last == (BASE + 20, 200)
     flush(index)
-    index.cut(1)
+    index.truncate(1)
     assert index.entries() == [(BASE, 0)]
     assert index._files.read_file(index.path) == struct.pack(">ii", 0, 0)
     index.clear()
@@ -176,5 +176,5 @@ def test_a_shorter_index_leaves_its_file_to_the_next_write() -> None:
     flush(index)
     assert index.entries() == [(1, 10), (2, 20), (7, 70)]
     assert len(files.read_file("/i.index")) == 24
-    index.cut(1)
+    index.truncate(1)
     assert len(files.read_file("/i.index")) == 8

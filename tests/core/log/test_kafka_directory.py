@@ -80,7 +80,7 @@ def test_a_directory_of_kafkas_is_recovered_and_given_back(tmp_path: Path) -> No
         kafka.kill()
         directory = opened(kafka.data_dir)
         assert not directory.clean
-        assert directory.recovered.cut == 0
+        assert directory.recovered.truncated == 0
         for partition in (0, 1):
             log = directory.logs["shared", partition]
             assert (log.start_offset, log.end_offset, len(log.segments)) == (0, 7_500, 2)

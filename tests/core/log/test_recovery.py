@@ -94,7 +94,7 @@ def test_a_torn_tail_is_cut(caplog: pytest.LogCaptureFixture) -> None:
         rig.kill()
     assert rig.log().end_offset == 5
     assert len(rig.disk.read_file(LOG)) == 5 * SIZE
-    assert rig.directory.recovered.cut == 100
+    assert rig.directory.recovered.truncated == 100
     assert "offset 5, removing 100 bytes: the file ends within a batch" in caplog.text
 
 
@@ -163,7 +163,7 @@ def test_a_clean_marker_that_lies_is_found_out() -> None:
     rig.open()
     assert rig.directory.clean
     assert rig.log().end_offset == 4
-    assert rig.directory.recovered.cut == SIZE - 10
+    assert rig.directory.recovered.truncated == SIZE - 10
 
 
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])

@@ -84,7 +84,7 @@ def test_the_next_start_finds_what_was_written(end: str, caplog: pytest.LogCaptu
         rig.open()
     assert rig.log().end_offset == 2 * APPENDS_FIRST
     assert on_disk(rig, rig.log()) == rig.log().size
-    assert (rig.directory.recovered.cut, caplog.text) == (0, "")
+    assert (rig.directory.recovered.truncated, caplog.text) == (0, "")
 
 
 def test_zeros_in_the_place_of_records_are_said(caplog: pytest.LogCaptureFixture) -> None:
@@ -167,7 +167,7 @@ def test_who_has_no_handle_left_does_without() -> None:
 
 
 def test_disks_of_somebodys_own_see_every_append() -> None:
-    assert OsFiles().makes_room
-    assert not FullDisk().makes_room
-    assert not UnsyncedFiles().makes_room
+    assert OsFiles().supports_preallocation
+    assert not FullDisk().supports_preallocation
+    assert not UnsyncedFiles().supports_preallocation
     assert ROOM_BYTES > SMALL_BYTES

@@ -12,25 +12,25 @@ class Client:
 
     def __init__(self) -> None:
         self.requests = 100
-        self.solitude = Solitude(self)
-        self.solitude.other_nodes = False
+        self.inline_policy = Solitude(self)
+        self.inline_policy.other_nodes = False
 
     def rounds(self, count: int, took_ms: int = 0, requests: int = 1) -> None:
         for _ in range(count):
             self.requests += requests
-            self.solitude.ended(took_ms)
+            self.inline_policy.ended(took_ms)
 
     def asks(self) -> bool:
         """Whether the round of its next request would run on the loop."""
         self.requests += 1
-        return self.solitude.holds
+        return self.inline_policy.holds
 
 
 def test_a_lone_client_is_believed_after_some_rounds() -> None:
     client = Client()
     client.rounds(ROUNDS)  # what came before the first one is not known
     assert not client.asks()
-    client.solitude.ended(0)
+    client.inline_policy.ended(0)
     assert client.asks()
 
 
@@ -41,7 +41,7 @@ def test_one_other_round_and_it_begins_anew(took_ms: int, requests: int) -> None
     client.rounds(1, took_ms, requests)
     client.rounds(ROUNDS - 1)
     assert not client.asks()
-    client.solitude.ended(0)
+    client.inline_policy.ended(0)
     assert client.asks()
 
 
@@ -55,6 +55,6 @@ def test_company_is_noticed_before_a_round_begins() -> None:
 def test_never_where_other_nodes_wait_for_this_one() -> None:
     client = Client()
     client.rounds(ROUNDS + 1)
-    assert client.solitude.holds
-    client.solitude.other_nodes = True
-    assert not client.solitude.holds
+    assert client.inline_policy.holds
+    client.inline_policy.other_nodes = True
+    assert not client.inline_policy.holds

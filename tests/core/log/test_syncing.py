@@ -415,7 +415,7 @@ def test_the_loop_syncs_for_a_client_that_is_alone() -> None:
     """Only more bytes of a file that is there already: all else may take long."""
     rig = Rig()
     clients = SimpleNamespace(requests=0)
-    solitude = rig.directory.writer.durable_rounds.solitude = Solitude(clients)
+    solitude = rig.directory.writer.durable_rounds.inline_policy = Solitude(clients)
     solitude.other_nodes = False
     log = rig.log()
     for _ in range(ROUNDS + 1):

@@ -55,7 +55,7 @@ def test_reports_come_back_as_they_were(report: Report) -> None:
     assert decode_report(line) == report
 
 
-@pytest.mark.parametrize("line", [b"", b"{}", b"[1]", b'{"is": "Job"}', b'{"is": "Failed", "x": 1}', b"\xff"])
+@pytest.mark.parametrize("line", [b"", b"{}", b"[1]", b'{"is": "Job"}', b'{"is": "GroupDone", "x": 1}', b"\xff"])
 def test_anything_else_is_refused(line: bytes) -> None:
     with pytest.raises(CorruptData):
         decode_report(line)
