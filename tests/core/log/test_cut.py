@@ -104,4 +104,6 @@ def test_partitions_that_change_nevertheless_are_named() -> None:
 def test_a_directory_whose_disk_failed_is_left_out() -> None:
     rig = filled()
     rig.directory.fail("the disk is gone")
-    assert list(Hold([rig.directory]).describe()) == []
+    hold = Hold([rig.directory])
+    list(hold.describe())
+    assert hold.directories == []
