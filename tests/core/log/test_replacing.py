@@ -109,7 +109,7 @@ def test_a_log_that_lost_the_segments_meanwhile_keeps_what_it_has() -> None:
     case.replace(old)
     case.log.advance_start_offset(4)
     case.rig.settle()
-    assert "gone" in str(case.told[0])
+    assert "segments are deleted" in str(case.told[0])
     assert case.offsets() == [4, 5, 6, 7, 8, 9]
     assert [name for name in case.names() if name.endswith((".swap", ".cleaned"))] == []
 
@@ -123,7 +123,7 @@ def test_a_log_that_went_away(end: str) -> None:
     else:
         case.rig.directory.delete_log("orders", 0)
     case.rig.settle()
-    assert "not served" in str(case.told[0])
+    assert "offline or deleted" in str(case.told[0])
 
 
 def test_what_is_not_closed_or_not_synced_is_left_alone() -> None:

@@ -70,7 +70,7 @@ def test_size_and_age_together_are_said(caplog: pytest.LogCaptureFixture) -> Non
     log = filled(rig, 10, retention_ms=1000, retention_bytes=6 * SIZE)
     with caplog.at_level(logging.INFO):
         assert retain(log, TIMESTAMP + 8500) == 2
-    assert "beyond retention.bytes=" in caplog.text
+    assert "exceed retention.bytes=" in caplog.text
     assert "retention.ms=1000" in caplog.text
     assert "offsets 0 to 7 go" in caplog.text
 
@@ -234,7 +234,7 @@ def test_many_logs_are_looked_at_in_turns_and_one_that_fails_does_not_stop_the_o
     retention.begin(rig.disk.now_ms + DAY)
     retention.begin(rig.disk.now_ms + DAY)
     assert sum(log.start_offset for log in logs) == SLICE - 1
-    assert "has to wait: no" in caplog.text
+    assert "is postponed: no" in caplog.text
     rig.settle()
     assert sum(log.start_offset for log in logs) == SLICE
 

@@ -81,7 +81,7 @@ def test_an_index_entry_that_does_not_fit_is_passed_over(
     segment.offsets.append(offset, positions[position] if position < 17 else position)
     for n in range(20):
         assert segment.find(101 + 3 * n, segment.size) == positions[n]
-    assert "does not fit" in caplog.text
+    assert "does not match the log" in caplog.text
 
 
 def test_an_index_entry_of_a_batch_that_is_not_written_yet_is_passed_over(caplog: pytest.LogCaptureFixture) -> None:

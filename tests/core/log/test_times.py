@@ -143,7 +143,7 @@ def test_a_time_index_entry_that_does_not_fit_is_passed_over(caplog: pytest.LogC
     log = filled(Rig(), [[n] for n in range(20)])
     log.segments[0].times.append(TIMESTAMP + 5, 12)
     assert found(log, 7) == (7, 7)
-    assert "does not fit" in caplog.text
+    assert "does not match the log" in caplog.text
 
 
 def test_searching_after_a_restart() -> None:

@@ -102,7 +102,7 @@ def test_a_controller_that_joins_others_names_nobody(tmp_path: Path) -> None:
         (Quorum(standalone=True), {"process.roles": "broker", "listeners": "PLAINTEXT://:9092"}, "on a controller"),
         (Quorum(initial_controllers="1@host:9093"), {}, "write ID@HOST:PORT:DIRECTORY_ID"),
         (Quorum(initial_controllers="1@host:9093:xyz"), {}, "is not a controller"),
-        (Quorum(initial_controllers=f"{CONTROLLERS},{CONTROLLERS}"), {}, "twice"),
+        (Quorum(initial_controllers=f"{CONTROLLERS},{CONTROLLERS}"), {}, "repeats a node id"),
     ],
 )
 def test_what_a_quorum_cannot_begin_with(tmp_path: Path, quorum: Quorum, more: dict[str, str], problem: str) -> None:

@@ -63,7 +63,7 @@ def test_nothing_is_overwritten_and_nothing_half_is_restored(tmp_path: Path, dat
         restore_folder(backup, [f"{tmp_path}/x"], f"{tmp_path}/x")
     manifest = Path(backup, MANIFEST)
     whole = manifest.read_text()
-    for text, problem in (('{"format": 1', "not usable"), (whole.replace('"format": 1', '"format": 2'), "newer one")):
+    for text, problem in (('{"format": 1', "not usable"), (whole.replace('"format": 1', '"format": 2'), "use a newer")):
         manifest.write_text(text)
         with pytest.raises(StorageError, match=problem):
             restore_folder(backup, [f"{tmp_path}/x"], f"{tmp_path}/x")

@@ -55,7 +55,7 @@ def test_a_broken_metadata_frame_is_corrupt(broken: bytes) -> None:
 
 
 def test_bytes_behind_a_metadata_record_are_corrupt() -> None:
-    with pytest.raises(CorruptData, match="behind TopicRecord"):
+    with pytest.raises(CorruptData, match="bytes follow TopicRecord"):
         frame.decode_metadata(frame.encode_metadata(TOPIC, 0) + b"\0")
 
 
