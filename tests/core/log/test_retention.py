@@ -72,7 +72,7 @@ def test_size_and_age_together_are_said(caplog: pytest.LogCaptureFixture) -> Non
         assert retain(log, TIMESTAMP + 8500) == 2
     assert "exceed retention.bytes=" in caplog.text
     assert "retention.ms=1000" in caplog.text
-    assert "offsets 0 to 7 go" in caplog.text
+    assert "deleting offsets 0 to 7" in caplog.text
 
 
 def test_a_compacted_topic_keeps_everything() -> None:
