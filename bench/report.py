@@ -22,7 +22,6 @@ Result = Mapping[str, Any]
 HEADLINES = {
     ("start to first acknowledged record", "page-cache"): "start to first acknowledged record",
     ("idle memory", "page-cache"): "idle memory",
-    ("bulk produce, 1 KB records: rate", "page-cache"): "batches of 1 KB records, acknowledged from the page cache",
     ("small produce, 10 connections: rate", "page-cache"): "single records, acknowledged from the page cache",
     ("small produce, 10 connections: rate", "synced"): "single records, acknowledged after a sync to disk",
 }
