@@ -117,7 +117,7 @@ def test_pages(running: Running) -> None:
     )
     assert running.get("/short", method="HEAD") == (200, "")
     assert running.get("/long", method="HEAD") == (200, "")
-    assert running.get("/short", method="POST") == (405, "only GET and HEAD\n")
+    assert running.get("/short", method="POST") == (405, "only GET and HEAD are supported\n")
     assert running.get("/broken")[0] == 503
 
 

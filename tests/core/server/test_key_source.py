@@ -29,7 +29,7 @@ def test_over_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(NotFetched, match="responded with status 302"):
             fetch(server.url + "/moved", 60_000, server.ca_path)
         monkeypatch.setattr(key_source, "BYTES_MAX", 5)
-        with pytest.raises(NotFetched, match="more than 5 bytes"):
+        with pytest.raises(NotFetched, match="larger than 5 bytes"):
             fetch(server.url, 60_000, server.ca_path)
 
 
@@ -42,7 +42,7 @@ def test_a_server_that_never_ends_is_left(tmp_path: Path) -> None:
             return str(left.value)
 
         # Where the machine stalls, the shortest time may be over before the server has begun.
-        assert any("timed out" in left_after(timeout_ms) for timeout_ms in (500, 5_000, 20_000))
+        assert any("or timed out" in left_after(timeout_ms) for timeout_ms in (500, 5_000, 20_000))
 
 
 def test_an_authority_without_key_usage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
