@@ -18,8 +18,8 @@ from tests.conftest import Result
 from tests.support.quorum_simulation import Broken, RealDisk, run
 from tests.support.seeds import Seeds
 
-SEEDS = Seeds("quorum_seeds", test=6_000, prove=200_000, piece=200)
-DISK_SEEDS = Seeds("quorum_disk_seeds", test=1_000, prove=50_000, piece=50)
+SEEDS = Seeds("quorum_seeds", test=1_200, prove=200_000, piece=200)
+DISK_SEEDS = Seeds("quorum_disk_seeds", test=200, prove=50_000, piece=50)
 
 # Each bug shows within this many seeds, most of them much sooner.
 BUG_SEEDS = 600

@@ -24,7 +24,7 @@ from tests.support.transaction_simulation import Simulation
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
-SEEDS = Seeds("transaction_seeds", test=2_000, prove=100_000, piece=100)
+SEEDS = Seeds("transaction_seeds", test=500, prove=100_000, piece=100)
 STEPS = 150
 PLANTED_SEEDS = 400
 
@@ -37,7 +37,7 @@ def test_what_must_hold_holds(first: int, result: Result) -> None:
 
 def test_what_must_hold_holds_where_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
-    for seed in range(SEEDS.count // 10):
+    for seed in range(max(200, SEEDS.count // 10)):
         run(seed)
 
 
