@@ -29,7 +29,7 @@ from tests.support.wire import Wire
 
 SMALL = make_batch([b"x" * 100])
 LARGE = make_batch([b"y" * 1000])
-LONG_MS = 20_000  # never waited for: a test that does fails by its socket's timeout
+LONG_MS = 60_000  # longer than the socket timeout, so that a fetch that waits it out fails its test
 SHORT_MS = 30
 
 
