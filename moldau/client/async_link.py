@@ -9,7 +9,7 @@ import ssl
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple, Self, TypeVar, cast
+from typing import Any, Self, TypeVar, cast
 
 from moldau.client.errors import LoginFailed, Unreachable
 from moldau.client.login import dialogue, mechanism_of, tls_context
@@ -21,11 +21,8 @@ R = TypeVar("R")
 COALESCED_MAX = 8  # requests in one write: the broker handles them while the next ones are encoded
 
 
-class _InFlight(NamedTuple):
-    awaited: Awaited
-    response: type[Any]
-    future: asyncio.Future[Any]
-    deadline: float
+# A request, its response class, future and deadline. A plain tuple, because one is built for every append.
+_InFlight = tuple[Awaited, type[Any], asyncio.Future[Any], float]
 
 
 class AsyncLink(asyncio.Protocol):
@@ -99,7 +96,7 @@ class AsyncLink(asyncio.Protocol):
             if len(self._unsent) == COALESCED_MAX:
                 self._flush()
         deadline = self._loop.time() + self._timeout_s + extra_s
-        self._in_flight.append(_InFlight(awaited, response, future, deadline))
+        self._in_flight.append((awaited, response, future, deadline))
         # A later timer was set for a response that was allowed to take longer.
         if self._watch is None or (len(self._in_flight) == 1 and deadline < self._watch_at):
             self._set_watch(deadline)
@@ -120,7 +117,7 @@ class AsyncLink(asyncio.Protocol):
         self._watch = None
         if not self._in_flight:
             return
-        deadline = self._in_flight[0].deadline
+        *_, deadline = self._in_flight[0]
         if deadline <= self._loop.time():
             self._fail(f"no response from {self._state.peer} in time")
         else:
@@ -137,10 +134,10 @@ class AsyncLink(asyncio.Protocol):
             self._watch = None
         if self._transport is not None:
             self._transport.abort()
-        awaited, self._in_flight = self._in_flight, deque()
-        for each in awaited:
-            if not each.future.done():
-                each.future.set_exception(Unreachable(why))
+        failed, self._in_flight = self._in_flight, deque()
+        for _, _, future, _ in failed:
+            if not future.done():
+                future.set_exception(Unreachable(why))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by its class

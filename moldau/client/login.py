@@ -52,6 +52,14 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     return context
 
 
+def for_librdkafka(settings: Mapping[str, str]) -> dict[str, str]:
+    """Settings with which librdkafka connects as our codec does: no unknown keys, and Python's TLS defaults."""
+    defaults = {"ssl.key.location": settings.get("ssl.certificate.location")}
+    if not settings.get("ssl.ca.pem"):
+        defaults["ssl.ca.location"] = os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")
+    return {key: value for key, value in {**defaults, **settings}.items() if value and key in CONNECTION_SETTINGS}
+
+
 def mechanism_of(settings: Mapping[str, str]) -> str:
     """The configured SASL mechanism."""
     return settings.get("sasl.mechanism") or settings.get("sasl.mechanisms") or "GSSAPI"

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 from moldau.client.admin import Cluster
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.login import CONNECTION_SETTINGS
+from moldau.client.login import for_librdkafka
 from moldau.client.wire import Brokers
 from moldau.console.cache import Cache, Clock, Timed
 from moldau.console.targets import Target
@@ -82,9 +82,8 @@ class Login:
             brokers.__exit__(None, None, None)
 
     def admin(self) -> Cluster:
-        """An admin client for changes to topics. It gets only known settings, because librdkafka rejects others."""
-        settings = {key: value for key, value in self.connection.settings.items() if key in CONNECTION_SETTINGS}
-        return Cluster(replace(self.connection, settings=settings))
+        """An admin client for changes to topics."""
+        return Cluster(replace(self.connection, settings=for_librdkafka(self.connection.settings)))
 
     def _idle_brokers(self) -> Brokers | None:
         while self._idle:

@@ -169,3 +169,4 @@ def test_an_access_token_logs_in(tmp_path: Path) -> None:
             answer = web.client.post("/c/here/login", data={"csrf": csrf, "token": given})
             assert answer.status_code == status
         assert "alice Log out" in web.get("/topics").text
+        assert "Topic by-token was created" in web.post("/topics", {"name": "by-token"}).text

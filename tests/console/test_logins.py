@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
 
 from moldau.client.config import Connection
-from moldau.console.logins import SESSIONS_MAX, STREAMS_MAX, Sessions
+from moldau.console.logins import SESSIONS_MAX, STREAMS_MAX, Login, Sessions
 from moldau.console.targets import Target
+from tests.support.certificates import OURS, authority, issued
 from tests.support.inprocess import InProcess
 
 TARGET = Target("here", Connection.build("localhost:1", ""))
@@ -90,3 +94,29 @@ def test_connections_are_used_again(broker: InProcess) -> None:
     with login.brokers() as second:
         assert second is first
     kept.close()
+
+
+@pytest.mark.parametrize("trusted_by", ["ssl.ca.location", "SSL_CERT_FILE"])
+def test_topics_are_changed_with_whatever_lets_the_console_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trusted_by: str
+) -> None:
+    keys, trusted, certificate = tmp_path / "keys.pem", tmp_path / "ca.pem", issued("broker", "127.0.0.1")
+    keys.write_bytes(certificate.key + certificate.certificate)
+    trusted.write_bytes(authority(OURS).certificate)
+    listener = {
+        "listeners": "SASL_SSL://127.0.0.1:0",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": str(keys),
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.sasl_ssl.plain.sasl.jaas.config": 'PlainLoginModule required user_alice="secret";',
+    }
+    settings = {"security.protocol": "SSL", "interceptor.classes": "known.to.Java.Only"}
+    if trusted_by == "SSL_CERT_FILE":
+        monkeypatch.setenv(trusted_by, str(trusted))
+    else:
+        settings[trusted_by] = str(trusted)
+    with InProcess(tmp_path / "data", listener) as broker, ThreadPoolExecutor(1) as executor:
+        target = Target("c", Connection.build(f"127.0.0.1:{broker.port}", "", "", settings))
+        admin = Login(target, target.with_password("alice", "secret")[0], "alice", executor).admin()
+        admin.create_topic("t", 2, 1, {})
+        assert len(admin.new_topics(["t"])[0].partitions) == 2

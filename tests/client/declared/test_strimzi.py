@@ -80,7 +80,11 @@ def test_passwords_of_secrets() -> None:
     made = "apiVersion: v1\nkind: Secret\nmetadata: {name: alice}\ndata: {password: cGVuY2ls}\n"
     found = wanted(resource("KafkaUser", "{authentication: {type: scram-sha-512}}") + made).items
     assert found[Key("user", "alice", "SCRAM-SHA-512")] == PasswordSource(text="pencil"), "the one that Strimzi made"
-    for more, problem in (("", "kubectl get secret s"), (secret, "no key p"), (secret + "data: {p: '%'}", "not base64")):
+    for more, problem in (
+        ("", "kubectl get secret s"),
+        (secret, "no key p"),
+        (secret + "data: {p: '%'}", "not base64"),
+    ):
         with pytest.raises(BadDeclaration, match=problem):
             wanted(resource("KafkaUser", login) + more)
 
