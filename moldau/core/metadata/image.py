@@ -112,7 +112,7 @@ class BrokerImage:
 class ClusterImage:
     """The metadata up to and including `offset` (-1: empty).
 
-    `configs` is keyed by (`ResourceType`, name), and omits resources without configs. `similar_names` maps a name with
+    `configs` is keyed by (resource type, name), and omits resources without configs. `similar_names` maps a name with
     '.' replaced by '_' to the topics that collide on it. `acls` is keyed by record id. `kept` holds the records that
     are stored verbatim: SCRAM credentials, delegation tokens, controllers and shadow topic configs.
     """

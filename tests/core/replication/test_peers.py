@@ -71,6 +71,7 @@ class Racks(Simulation):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, durable=seed % 4 != 3, min_isr=1 + seed % 2, selector=RACK_AWARE)
         self.rack = self.dice.choice("abc")
+        self.follower_reads = 0
         self.begin_anew()
 
     def begin_anew(self) -> None:
@@ -110,6 +111,7 @@ class Racks(Simulation):
             assert not lost, f"the leader does not have offset {self.position}, which was read before"
             self.reads_from = part.preferred_read_replica
             return
+        self.follower_reads += bool(part.records) and self.reads_from >= 0
         for batch in read_batches(bytes(part.records), cut_tail=True):
             if batch.next_offset > self.position:
                 assert batch.base_offset <= self.position, "records are missing"
@@ -127,10 +129,13 @@ class Racks(Simulation):
 
 
 def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -> None:
+    follower_reads = 0
     for seed in range(12):
         racks = Racks(seed)
         racks.run(STEPS, fault_rate=0.01)
         racks.check()
+        follower_reads += racks.follower_reads
+    assert follower_reads, "every read went to the leader"
 
 
 def commit_alone(_self: InSync, own_end: int, _now_ms: int, _patience: Patience) -> int:

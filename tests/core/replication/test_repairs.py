@@ -201,8 +201,9 @@ def test_a_leader_checks_what_a_follower_keeps_rejecting(cluster: Cluster) -> No
     cluster.assert_repaired()
 
 
-def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluster) -> None:
-    away = cluster.state.leader
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluster, role: str) -> None:
+    away = next(id for id in (1, 2, 3) if (id == cluster.state.leader) == (role == "leader"))
     cluster.stop(away)
     cluster.until(lambda: all(cluster.log(id).under_replicated for id in cluster.running()))
     cluster.start(away)
