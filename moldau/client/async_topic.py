@@ -77,7 +77,7 @@ class AsyncTopic:
         self._responsive: Address | None = None  # the broker that responded last
 
     async def open(self) -> None:
-        """Fetch the partitions' leaders. Raises NotFound, TopicRecreated, Unreachable, LoginFailed, KafkaError."""
+        """Fetch the partitions' leaders. Raises NotFound, TopicIdChanged, Unreachable, LoginFailed, KafkaError."""
         await self._refresh(self._responsive)
 
     async def _refresh(self, first: Address | None) -> None:
