@@ -9,7 +9,7 @@
     PUT    /connector-plugins/{plugin}/config/validate
     GET    /admin/loggers[/{logger}]                             PUT    /admin/loggers/{logger}
 
-Passwords that config providers give are never shown: a configuration is answered as it was written.
+Passwords that config providers give are never shown: a configuration is returned as it was written.
 """
 
 from __future__ import annotations
@@ -24,15 +24,13 @@ from moldau.connect.config_files import from_json, texts
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.offsets import Change, changes_of, shown
 from moldau.connect.plugins import BUILT_IN, find
-from moldau.connect.settings import BadSettings, Secret, Setting, declared
+from moldau.connect.settings import TYPE_NAMES, BadSettings, Setting, declared
 from moldau.connect.tasks import State, Task
 from moldau.connect.worker import AlreadyThere, Running, UnknownConnector, Worker
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
 from moldau.worker import loggers
 from moldau.worker.http import Handler, Refused, Reply, Request, Route, route
-
-_TYPES = {str: "STRING", int: "LONG", float: "DOUBLE", bool: "BOOLEAN", list[str]: "LIST", Secret: "PASSWORD"}
 
 
 class RestApi:
@@ -307,7 +305,7 @@ def _default(setting: Setting[Any]) -> str | None:
 def _definition(setting: Setting[Any], order: int) -> dict[str, Any]:
     return {
         "name": setting.name,
-        "type": _TYPES[setting.type],
+        "type": TYPE_NAMES[setting.type],
         "required": setting.required,
         "default_value": _default(setting),
         "importance": "HIGH" if setting.required else "MEDIUM",
@@ -337,7 +335,7 @@ def _metrics(worker: Worker) -> Gauges:
     metrics = Gauges()
     for name, text, read in (
         ("records", "Records stored in topics, or in the target.", lambda task: task.records),
-        ("skipped_records", "Records passed over because of errors.tolerance.", lambda task: task.skipped),
+        ("skipped_records", "Records skipped because of errors.tolerance.", lambda task: task.skipped),
         ("restarts", "Starts after a failure.", lambda task: task.restarts),
         ("running", "1 while the task runs.", lambda task: int(task.state is State.RUNNING)),
     ):

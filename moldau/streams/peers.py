@@ -1,7 +1,7 @@
-"""The processes of a program among themselves: each has some partitions of a table, and any answers for all.
+"""Queries between a program's processes, so that any of them can serve a whole table.
 
-A process announces where it answers behind the last "@" of its client id in the consumer group. Every Kafka tells that
-with the group's description, and forgets it with the member.
+A process advertises its HTTP address after the last "@" of its consumer's client id. Any Kafka broker returns that in
+the group's description, and forgets it when the member leaves.
 
     client.id  moldau@10.0.0.5:8084
 """
@@ -32,7 +32,7 @@ _ANYWHERE = ("0.0.0.0", "::")
 
 
 class Share(msgspec.Struct):
-    """What one process has of a table. `member`: who it is in the group. `closed_before`: windows before are final."""
+    """One process's part of a table. `member`: its group member id. `closed_before`: earlier windows are final."""
 
     member: str
     partitions: list[int]
@@ -45,23 +45,23 @@ _share = msgspec.json.Decoder(Share)
 
 
 def announced(client_id: str, address: str) -> str:
-    """A client id that says where its process answers; an empty address: nowhere."""
+    """A client id that advertises `address`, which is empty if the process serves no queries."""
     return f"{client_id}@{address}"
 
 
 def reachable(address: str) -> str:
-    """The address of a listener, as others may use it: by this machine's name where it listens on all interfaces."""
+    """The address to advertise for a listener: this machine's name if it listens on all interfaces."""
     host, port = split_address(address)
     return f"{socket.gethostname()}:{port}" if host in _ANYWHERE else address
 
 
 def share_path(table: str, asked: Mapping[str, str]) -> str:
-    """Where a process answers for itself alone."""
+    """The path at which a process serves only its own partitions."""
     return f"/shares/{quote(table, safe='')}?{urlencode(asked)}"
 
 
 class Peers:
-    """The other processes. `members` describes the group, `own` is this one's id there. For several threads."""
+    """The other processes. `members` describes the group, and `own` returns this member's id. Thread-safe."""
 
     def __init__(self, members: Callable[[], Sequence[Member]], own: Callable[[], str]) -> None:
         self._members = members
@@ -71,7 +71,7 @@ class Peers:
         self._known_until_s = 0.0
 
     def shares(self, topic: str, partitions: Iterable[int], path: str) -> list[Share]:
-        """The answers of those who have some partitions of a topic. Raises Refused where one does not answer."""
+        """The responses of the owners of these partitions. Fails with 503 if one does not respond."""
         wanted = {(topic, partition) for partition in partitions}
         return [self._ask(member, path) for member in self._others() if wanted.intersection(member.assignment)]
 

@@ -43,7 +43,7 @@ def test_converters_of_the_worker_and_of_a_connector() -> None:
         ({"transforms": "x", "transforms.x.type": "y"}, "transforms", "does not support"),
         ({"header.converter": "x"}, "header.converter", "does not support"),
         ({"fiel": "x"}, "fiel", "did you mean file?"),
-        ({"tasks.max": "0"}, "tasks.max", "less than 1"),
+        ({"tasks.max": "0"}, "tasks.max", "must be at least 1"),
         ({"value.converter": "Avro"}, "value.converter", "unknown converter"),
         ({"value.converter.odd": "1"}, "value.converter.odd", "no such setting"),
         ({"producer.override.odd": "1"}, "producer.override.odd", "No such configuration property"),

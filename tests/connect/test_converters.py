@@ -259,7 +259,7 @@ def test_values_that_cannot_be_written(value: object) -> None:
 def test_settings_of_converters_are_checked() -> None:
     with pytest.raises(BadSettings, match=r"schemas\.enabled"):
         make("JsonConverter", {"schemas.enabled": "true"})
-    with pytest.raises(BadSettings, match="known are JsonConverter"):
+    with pytest.raises(BadSettings, match="available: JsonConverter"):
         make("io.confluent.connect.avro.AvroConverter", {})
     with pytest.raises(BadSettings, match="unknown encoding"):
         make("StringConverter", {"converter.encoding": "odd"})

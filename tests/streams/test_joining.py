@@ -136,7 +136,7 @@ def test_a_topic_that_is_both_stream_and_table() -> None:
 def test_fields_of_both_sides() -> None:
     app = App("test")
     views, people = app.stream("views", value=View), app.table("people", value=View)
-    with pytest.raises(ValueError, match="both sides have a field page, user: prefix="):
+    with pytest.raises(ValueError, match="both sides have a field page, user: set prefix="):
         views.join(people, on="user")
     views.join(people, on="user", prefix="their_").to("joined")
     with pytest.raises(ValueError, match="two tables named 'people-join'"):

@@ -54,7 +54,7 @@ def test_who_moves_in_a_join_goes_to_as_many_partitions_as_the_other_side_has(tm
         cluster = Cluster(Connection.build(address, ""))
         make_topic(address, "views", 3)
         make_topic(address, "users", 2)
-        with pytest.raises(PartitionsDiffer, match="views has 3 partitions and users 2"):
+        with pytest.raises(PartitionsDiffer, match="views has 3 partitions and users has 2"):
             prepare(cluster, joining(stream_stays=True, table_stays=True))
         moved, copied = "test-users-join-repartition", "test-users-join-table"
         for stays, expected in (
