@@ -88,7 +88,7 @@ class Broker:
         self._port = port
         self._config = {key: _text(value) for key, value in (config or {}).items()}
         self.clock = clock or SystemClock()
-        self.files = files or self._own_disk()
+        self.files = files or self._default_files()
         self._server: ServerBroker | None = None
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
 
@@ -182,7 +182,7 @@ class Broker:
             log.warning("%s", warning)
         return loaded.values
 
-    def _own_disk(self) -> Files:
+    def _default_files(self) -> Files:
         durability = self._config.get("moldau.durability", EPHEMERAL_DEFAULTS["moldau.durability"])
         return UnsyncedFiles() if self.ephemeral and durability == "page-cache" else OsFiles()
 

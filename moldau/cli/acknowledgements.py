@@ -21,7 +21,7 @@ class Acknowledgements:
         self._timeout_s = timeout_s
         self._now_s = now_s
         self._count = 0
-        self._last_s = self._looked_s = now_s()
+        self._last_s = self._diagnosed_s = now_s()
 
     def check(self, sent: int, missing: int, *, waiting: bool) -> None:
         """Call this a few times a second with the numbers of sent and of unacknowledged records.
@@ -32,9 +32,9 @@ class Acknowledgements:
         now_s = self._now_s()
         if not missing or sent - missing > self._count:
             self._count = sent - missing
-            self._last_s = self._looked_s = now_s
+            self._last_s = self._diagnosed_s = now_s
         elif waiting and now_s - self._last_s > self._timeout_s:
             raise KafkaException(KafkaError(KafkaError._MSG_TIMED_OUT))
-        elif now_s - self._looked_s > _LOOK_S:
+        elif now_s - self._diagnosed_s > _LOOK_S:
             self._trouble.look()
-            self._looked_s = self._now_s()
+            self._diagnosed_s = self._now_s()

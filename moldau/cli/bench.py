@@ -216,13 +216,13 @@ def _topic(connection: Connection, given: str | None, partitions: int, ending: E
         yield given
         return
     cluster, name = Cluster(connection), f"moldau-bench-{uuid.uuid4().hex[:8]}"
-    ending.last_word = lambda: as_typed(f"Topic {name} may be left over: `moldau topic delete {name}` deletes it.")
+    ending.exit_message = lambda: as_typed(f"Topic {name} may be left over: `moldau topic delete {name}` deletes it.")
     cluster.create_topic(name, partitions, -1, {})
     try:
         yield name
     finally:
         cluster.delete_topic(name)
-        ending.last_word = nothing
+        ending.exit_message = nothing
 
 
 def _show(output: str, measured: Measured) -> None:

@@ -112,7 +112,7 @@ class BrokerChild:
         deadline = time.monotonic() + _READY_S
         while True:
             ended = self._process.poll() is not None  # before reading, so that its last notification is not missed
-            notified = manager.heard(0.0 if ended else 0.05)
+            notified = manager.receive(0.0 if ended else 0.05)
             if "READY" in notified:
                 return None
             failure = int(notified.get("ERRNO", failure))

@@ -40,7 +40,7 @@ class Decoding:
     def __init__(self, client: RegistryClient) -> None:
         self._client = client
         self._decoder = Decoder(client)
-        self._told: set[str] = set()
+        self._reported: set[str] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -58,13 +58,13 @@ class Decoding:
             if found is None:
                 continue
             if found.problem:
-                self._tell(found.problem)
+                self._report(found.problem)
             else:
                 put(JsonText(exact_json.dumps(found.value)))
 
-    def _tell(self, problem: str) -> None:
-        if problem not in self._told and len(self._told) < TOLD_MAX:
-            self._told.add(problem)
+    def _report(self, problem: str) -> None:
+        if problem not in self._reported and len(self._reported) < TOLD_MAX:
+            self._reported.add(problem)
             message(f"not decoded: {problem}")
 
 

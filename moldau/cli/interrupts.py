@@ -83,7 +83,7 @@ class Ending:
     """
 
     def __init__(self, grace_s: float = _GRACE_S, end: Callable[[int], Any] = os._exit) -> None:
-        self.last_word: Callable[[], str] = nothing  # printed to standard error on a forced exit
+        self.exit_message: Callable[[], str] = nothing  # printed to standard error on a forced exit
         self._grace_s = grace_s
         self._end = end
         self._signalled = False
@@ -136,7 +136,7 @@ class Ending:
                 return
 
     def _end_now(self) -> None:
-        if word := self.last_word():
+        if word := self.exit_message():
             os.write(_STANDARD_ERROR, f"{word}\n".encode())
         self._end(_INTERRUPTED)
 

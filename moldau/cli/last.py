@@ -42,7 +42,7 @@ class _Search:
             self.found.append(offset)
         return offset < self.end - 1
 
-    def go_on(self) -> int | None:
+    def advance(self) -> int | None:
         """Call after a range was read. Returns the wanted offset, or None if another range must be read."""
         if len(self.found) >= self.missing:
             return self.found[-self.missing]
@@ -73,7 +73,7 @@ def last_offsets(
     while searches:
         _read_stretches(consumer, searches, timeout_s)
         for key, search in list(searches.items()):
-            found = search.go_on()
+            found = search.advance()
             if found is not None:
                 offsets[key] = found
                 del searches[key]

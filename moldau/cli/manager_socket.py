@@ -35,7 +35,7 @@ class ManagerSocket:
         if self._folder is not None:
             self._folder.cleanup()
 
-    def heard(self, timeout_s: float) -> dict[str, str]:
+    def receive(self, timeout_s: float) -> dict[str, str]:
         """The next message, such as {"READY": "1"}; empty if none comes in time."""
         self._socket.settimeout(timeout_s)
         try:

@@ -109,10 +109,10 @@ class Reader:
             if batch:
                 yield batch
             else:
-                self.done()
+                self.store_offsets()
             heard_s = time.monotonic()
 
-    def done(self) -> None:
+    def store_offsets(self) -> None:
         """Store the offsets of the last batch for commit, including those of records that were filtered out."""
         if self._group is None:
             return
@@ -240,7 +240,7 @@ class Reader:
             messages = [each for each in messages if _key(each) not in self._revoked]
         for each in messages:
             if each.error() is not None:
-                self._heed(each)
+                self._handle_event(each)
             elif not self._stop or self._before_end(each):
                 records.append(each)
         return records
@@ -253,7 +253,7 @@ class Reader:
             self._close(key)
         return offset < end
 
-    def _heed(self, event: Message) -> None:
+    def _handle_event(self, event: Message) -> None:
         """Handle a partition EOF or an error. Raises KafkaException."""
         error, key = event.error(), _key(event)
         if error is None or (self._group is None and not matters_without_group(error)):

@@ -197,7 +197,7 @@ def consume(
             for batch in reader.batches(between):
                 sink.write(batch)
                 # Write before storing the offsets: a record is committed only after it was printed.
-                reader.done()
+                reader.store_offsets()
         except BrokenPipeError:
             ending.begin()  # `| head` is done: do not let a slow broker delay the exit
             raise
@@ -214,7 +214,7 @@ def _write(connection: Connection, topic: str, shape: Shape, ending: Ending) -> 
     parser, descriptor = Parser(shape), sys.stdin.fileno()
     look_through(descriptor, None if parser.takes_every_line else parser.check)
     writer = Writer(connection, topic, shape)
-    ending.last_word, writer.check = writer.left, ending.check
+    ending.exit_message, writer.check = writer.unacknowledged_warning, ending.check
     if sys.stdin.isatty():
         message(f"Each line becomes a record in {topic}. Ctrl-D ends.")
     try:
@@ -224,7 +224,7 @@ def _write(connection: Connection, topic: str, shape: Shape, ending: Ending) -> 
         writer.flush()
     except BaseException as error:
         # After an invalid line, let the earlier records arrive. After other errors, wait only briefly.
-        writer.leave(connection.timeout_s if isinstance(error, CliError | ConfigError) else _LEAVE_S)
+        writer.flush_after_error(connection.timeout_s if isinstance(error, CliError | ConfigError) else _LEAVE_S)
         raise
     return writer
 

@@ -196,7 +196,7 @@ def list_schemas(client: RegistryClient, output: str, prefix: str | None, delete
     found = [
         each
         for start in (prefix, *(f":{name}:{prefix}" for name in others))
-        for each in client.ask("GET", "/schemas", query={**query, "subjectPrefix": start})
+        for each in client.request("GET", "/schemas", query={**query, "subjectPrefix": start})
     ]
     rows = [
         {"subject": each["subject"], "version": each["version"], "id": each["id"], "type": _kind(each)}

@@ -199,13 +199,13 @@ class Writer:
             self._check(waiting=True)
         self._raise_failed()
 
-    def leave(self, timeout_s: float) -> None:
+    def flush_after_error(self, timeout_s: float) -> None:
         """After an error: wait up to `timeout_s` for queued records, then report the unacknowledged ones."""
         self._producer.flush(timeout_s)
-        if left := self.left():
+        if left := self.unacknowledged_warning():
             message(left)
 
-    def left(self) -> str:
+    def unacknowledged_warning(self) -> str:
         """A warning about unacknowledged records; empty if there are none."""
         left = len(self._producer)
         return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""

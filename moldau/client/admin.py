@@ -111,7 +111,9 @@ class Cluster:
         """-1 partitions or replicas means the broker's default."""
         with _changing("create", name, *configs, *configs.values()):
             new = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(configs))
-            self._retried(lambda: self._admin.create_topics([new], validate_only=validate_only, **self._limits())[name])
+            self._with_retries(
+                lambda: self._admin.create_topics([new], validate_only=validate_only, **self._limits())[name]
+            )
 
     def create_replicated_topic(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
@@ -141,7 +143,7 @@ class Cluster:
 
     def delete_topic(self, name: str) -> None:
         with _changing("delete", name):
-            self._retried(lambda: self._admin.delete_topics([name], **self._limits())[name])
+            self._with_retries(lambda: self._admin.delete_topics([name], **self._limits())[name])
 
     def topic_configs(self, name: str) -> list[Config]:
         with naming("describe-configs", TOPIC, name):
@@ -161,7 +163,7 @@ class Cluster:
         for key in removing:
             resource.add_incremental_config(ConfigEntry(key, None, incremental_operation=AlterConfigOpType.DELETE))
         with _changing("alter-configs", name, *setting, *setting.values(), *removing):
-            self._retried(
+            self._with_retries(
                 lambda: self._admin.incremental_alter_configs(
                     [resource], validate_only=validate_only, request_timeout=self._timeout_s
                 )[resource]
@@ -171,7 +173,7 @@ class Cluster:
         """Increase a topic's partition count to `total`."""
         with _changing("alter", name):
             new = NewPartitions(name, total)
-            self._retried(
+            self._with_retries(
                 lambda: self._admin.create_partitions([new], validate_only=validate_only, **self._limits())[name]
             )
 
@@ -181,10 +183,10 @@ class Cluster:
         if not asked:
             return {}
         answers = self._admin.delete_records(asked, **self._limits())
-        return {(at.topic, at.partition): self._answer(future).low_watermark for at, future in answers.items()}
+        return {(at.topic, at.partition): self._result(future).low_watermark for at, future in answers.items()}
 
     def description(self) -> ClusterDescription:
-        answer = self._retried(lambda: self._admin.describe_cluster(request_timeout=self._timeout_s))
+        answer = self._with_retries(lambda: self._admin.describe_cluster(request_timeout=self._timeout_s))
         nodes = tuple(
             sorted((Broker(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=attrgetter("id"))
         )
@@ -199,7 +201,7 @@ class Cluster:
         found: dict[Key, int] = {}
         for key, future in self._admin.list_offsets(wanted, request_timeout=self._timeout_s).items():
             try:
-                found[key.topic, key.partition] = self._answer(future).offset
+                found[key.topic, key.partition] = self._result(future).offset
             except KafkaException as error:
                 if error.args[0].code() not in _NO_LEADER:
                     raise
@@ -207,7 +209,7 @@ class Cluster:
 
     def groups(self) -> list[GroupState]:
         """Every group, sorted by name, without members. Raises the first error of any broker."""
-        listing = self._retried(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
+        listing = self._with_retries(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
         if listing.errors:
             raise KafkaException(listing.errors[0])
         found = [
@@ -219,7 +221,7 @@ class Cluster:
         """Raises NotFound. Older brokers report an unknown group as dead."""
         try:
             with naming("describe", GROUP, name):
-                answer = self._retried(
+                answer = self._with_retries(
                     lambda: self._admin.describe_consumer_groups([name], request_timeout=self._timeout_s)[name]
                 )
         except KafkaException as error:
@@ -235,7 +237,7 @@ class Cluster:
         """Every offset the group has committed."""
         asked = ConsumerGroupTopicPartitions(group)
         with naming("describe", GROUP, group):
-            answer = self._retried(
+            answer = self._with_retries(
                 lambda: self._admin.list_consumer_group_offsets([asked], request_timeout=self._timeout_s)[group]
             )
         return {(item.topic, item.partition): item.offset for item in answer.topic_partitions if item.offset >= 0}
@@ -246,7 +248,7 @@ class Cluster:
         if not wanted:
             return {}
         answers = self._admin.list_offsets(wanted, request_timeout=self._timeout_s)
-        return {(key.topic, key.partition): self._answer(future).offset for key, future in answers.items()}
+        return {(key.topic, key.partition): self._result(future).offset for key, future in answers.items()}
 
     def commit(self, group: str, offsets: Mapping[Key, int]) -> None:
         """Set committed offsets of a group without members. Raises the first error of a partition."""
@@ -259,17 +261,19 @@ class Cluster:
                     raise KafkaException(part.error)
 
         with naming("read", GROUP, group):
-            self._retried(
+            self._with_retries(
                 lambda: self._admin.alter_consumer_group_offsets(asked, request_timeout=self._timeout_s)[group], check
             )
 
     def delete_group(self, name: str) -> None:
         """Delete a group that has no members, and its offsets."""
         with naming("delete", GROUP, name):
-            self._retried(lambda: self._admin.delete_consumer_groups([name], request_timeout=self._timeout_s)[name])
+            self._with_retries(
+                lambda: self._admin.delete_consumer_groups([name], request_timeout=self._timeout_s)[name]
+            )
 
     def _configs(self, resource: ConfigResource) -> list[Config]:
-        entries = self._retried(
+        entries = self._with_retries(
             lambda: self._admin.describe_configs([resource], request_timeout=self._timeout_s)[resource]
         )
         return [Config(key, entry.value, ConfigSource(entry.source).name) for key, entry in sorted(entries.items())]
@@ -280,13 +284,13 @@ class Cluster:
     def _topic_result(self, name: str, future: Future[Any]) -> Any:
         try:
             with naming("describe", TOPIC, name):
-                return self._answer(future)
+                return self._result(future)
         except KafkaException as error:
             if error.args[0].code() in _UNKNOWN_TOPIC:
                 raise NotFound(f"topic {name} does not exist") from None
             raise
 
-    def _answer(self, future: Future[T]) -> T:
+    def _result(self, future: Future[T]) -> T:
         """The future's result. Raises AdvertisedUnreachable or DiskTrouble if further waiting cannot help."""
         began_s = time.monotonic()
         while True:
@@ -296,12 +300,12 @@ class Cluster:
                 self._admin.poll(0)
                 self._watch.check(time.monotonic() - began_s)
 
-    def _retried(self, ask: Callable[[], Future[T]], check: Callable[[T], None] = lambda _: None) -> T:
+    def _with_retries(self, ask: Callable[[], Future[T]], check: Callable[[T], None] = lambda _: None) -> T:
         """`check` raises the errors that a response contains."""
         began_s = time.monotonic()
         while True:
             try:
-                answer = self._answer(ask())
+                answer = self._result(ask())
                 check(answer)
                 return answer
             except KafkaException as error:

@@ -37,8 +37,8 @@ class AsyncLink(asyncio.Protocol):
         self._in_flight: deque[_InFlight] = deque()
         self._unsent: list[bytes] = []
         self._received = bytearray()
-        self._watch: asyncio.Handle | None = None
-        self._watch_at = 0.0  # uvloop's handle for a deadline that has passed has no when()
+        self._timer: asyncio.Handle | None = None
+        self._timer_deadline = 0.0  # uvloop's handle for a deadline that has passed has no when()
 
     @classmethod
     async def open(cls, address: tuple[str, int], settings: Mapping[str, str], timeout_s: float) -> Self:
@@ -98,30 +98,30 @@ class AsyncLink(asyncio.Protocol):
         deadline = self._loop.time() + self._timeout_s + extra_s
         self._in_flight.append((awaited, response, future, deadline))
         # A later timer was set for a response that was allowed to take longer.
-        if self._watch is None or (len(self._in_flight) == 1 and deadline < self._watch_at):
-            self._set_watch(deadline)
+        if self._timer is None or (len(self._in_flight) == 1 and deadline < self._timer_deadline):
+            self._set_timer(deadline)
         return future
 
-    def _set_watch(self, deadline: float) -> None:
-        if self._watch is not None:
-            self._watch.cancel()
-        self._watch, self._watch_at = self._loop.call_at(deadline, self._look), deadline
+    def _set_timer(self, deadline: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._timer_deadline = self._loop.call_at(deadline, self._check_deadline), deadline
 
     def _flush(self) -> None:
         unsent, self._unsent = self._unsent, []
         if unsent and self._transport is not None and not self.closed:
             self._transport.write(b"".join(unsent))
 
-    def _look(self) -> None:
+    def _check_deadline(self) -> None:
         """Responses arrive in order: if the first one is late, all are."""
-        self._watch = None
+        self._timer = None
         if not self._in_flight:
             return
         *_, deadline = self._in_flight[0]
         if deadline <= self._loop.time():
             self._fail(f"no response from {self._state.peer} in time")
         else:
-            self._set_watch(deadline)
+            self._set_timer(deadline)
 
     def close(self) -> None:
         """Requests in flight fail."""
@@ -129,9 +129,9 @@ class AsyncLink(asyncio.Protocol):
 
     def _fail(self, why: str) -> None:
         self.closed = True
-        if self._watch is not None:
-            self._watch.cancel()
-            self._watch = None
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         if self._transport is not None:
             self._transport.abort()
         failed, self._in_flight = self._in_flight, deque()

@@ -47,7 +47,7 @@ def plan(
     `factor`: a new replication factor. `confined`: topics that only some brokers can host. `besides`: the replicas of
     partitions that do not move but count as load.
     """
-    return _Plan(partitions, racks, confined or {}, besides).made(factor)
+    return _Plan(partitions, racks, confined or {}, besides).build(factor)
 
 
 class _Plan:
@@ -68,7 +68,7 @@ class _Plan:
             self._load.update(replica for replica in replicas if replica in racks)
             self._leads.update(replicas[:1])
 
-    def made(self, factor: int | None) -> list[Move]:
+    def build(self, factor: int | None) -> list[Move]:
         for key, before in self._before.items():
             kept = [replica for replica in before if replica in self._allowed(key)][: factor or len(before)]
             self._after[key] = kept
@@ -120,7 +120,7 @@ class _Plan:
 
     def _level(self) -> None:
         """Move replicas from the most to the least loaded broker while that narrows the gap."""
-        shares = _Shares(self._racks, self._after, self._may_go)
+        shares = _Shares(self._racks, self._after, self._can_move)
         moved = True
         while moved:
             moved = False
@@ -140,7 +140,7 @@ class _Plan:
                 if moved:
                     break
 
-    def _may_go(self, key: Key, giver: int, taker: int) -> bool:
+    def _can_move(self, key: Key, giver: int, taker: int) -> bool:
         """Whether a replica can move without reducing its partition's number of racks."""
         replicas = self._after[key]
         only = self._confined.get(key[0])
@@ -177,12 +177,12 @@ class _Shares:
         self, brokers: Iterable[int], replicas: Mapping[Key, Sequence[int]], may_go: Callable[[Key, int, int], bool]
     ) -> None:
         self._replicas = replicas
-        self._may_go = may_go
-        self._came = count()
+        self._can_move = may_go
+        self._arrivals = count()
         self._keys: dict[int, dict[Key, int]] = {broker: {} for broker in brokers}  # with their order of arrival
         for key, those in replicas.items():
             for broker in those:
-                self._keys[broker][key] = next(self._came)
+                self._keys[broker][key] = next(self._arrivals)
         # By giver and taker: a heap of candidates.
         self._left: dict[int, dict[int, list[tuple[int, Key]]]] = {broker: {} for broker in self._keys}
 
@@ -194,7 +194,7 @@ class _Shares:
             left = self._left[giver][taker] = [(number, key) for key, number in keys.items()]
         while left:
             number, key = left[0]
-            if keys.get(key) == number and self._may_go(key, giver, taker):
+            if keys.get(key) == number and self._can_move(key, giver, taker):
                 return key
             heappop(left)
         return None
@@ -202,7 +202,7 @@ class _Shares:
     def moved(self, key: Key, giver: int, taker: int) -> None:
         """Record a move, after `replicas` has been updated."""
         del self._keys[giver][key]
-        self._keys[taker][key] = next(self._came)
+        self._keys[taker][key] = next(self._arrivals)
         for broker in self._replicas[key]:
             for left in self._left[broker].values():
                 heappush(left, (self._keys[broker][key], key))

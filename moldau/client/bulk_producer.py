@@ -96,10 +96,10 @@ class BulkProducer:
         self._producer_id = self._epoch = -1
         self._sequences: dict[Key, int] = {}
         self._writers: dict[bytes, SameKey] = {}
-        self._places: dict[tuple[str, bytes], Key] = {}
+        self._partitions: dict[tuple[str, bytes], Key] = {}
         self._batches: dict[Key, _Batch] = {}
         self._sent: dict[Address, deque[Awaited]] = {}
-        self._joined: set[Key] = set()  # partitions in the transaction
+        self._added: set[Key] = set()  # partitions in the transaction
         self._known_s = self._used_s = time.monotonic()
 
     def open(self) -> None:
@@ -107,7 +107,9 @@ class BulkProducer:
 
         def begin() -> int:
             self._coordinator = coordinator(self._brokers, self._id)
-            answer = self._coordinate(InitProducerIdRequest(self._id, self._timeout_ms), InitProducerIdResponse, _INIT)
+            answer = self._ask_coordinator(
+                InitProducerIdRequest(self._id, self._timeout_ms), InitProducerIdResponse, _INIT
+            )
             self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
             return int(answer.error_code)
 
@@ -115,7 +117,7 @@ class BulkProducer:
 
     def append(self, topic: str, key: bytes, values: Sequence[bytes]) -> None:
         """Records with one key, in order."""
-        place, writer = self._place(topic, key), self._writer(key)
+        place, writer = self._partition_of(topic, key), self._writer(key)
         at = 0
         while at < len(values):
             batch = self._batch(place)
@@ -125,14 +127,14 @@ class BulkProducer:
                 raise KafkaError(ErrorCode.MESSAGE_TOO_LARGE, f"a record of more than {RECORD_BYTES} bytes for {topic}")
             self._add(place, written, len(some))
             at += len(some)
-        self._send_old()
+        self._send_lingering()
 
     def delete(self, topic: str, key: bytes) -> None:
         """A tombstone."""
-        place = self._place(topic, key)
+        place = self._partition_of(topic, key)
         self._add(place, self._writer(key).write_tombstone(self._batch(place).count), 1)
 
-    def _send_old(self) -> None:
+    def _send_lingering(self) -> None:
         """Send what has waited for `LINGER_S`."""
         now = time.monotonic()
         for place in [place for place, batch in self._batches.items() if now - batch.began_s >= LINGER_S]:
@@ -140,18 +142,18 @@ class BulkProducer:
 
     def commit(self) -> None:
         """Flush all records and commit the transaction."""
-        self._join(self._batches)
+        self._add_partitions(self._batches)
         for place in list(self._batches):
             self._send(place)
         for address in self._sent:
-            self._settle(address, 0)
-        if self._joined:
+            self._await_responses(address, 0)
+        if self._added:
             self._end(committed=True)
 
     def close(self) -> None:
         """Abort what was not committed, if that can be done at once."""
         try:
-            if self._joined and self._is_quiet():
+            if self._added and self._drain():
                 self._end(committed=False)
         finally:
             self._leaders.close()
@@ -182,7 +184,7 @@ class BulkProducer:
             self._send(place)
 
     def _send(self, place: Key) -> None:
-        self._join([place])
+        self._add_partitions([place])
         batch = self._batches.pop(place)
         leader = self._leaders.of(place)
         if leader is None:
@@ -199,12 +201,12 @@ class BulkProducer:
         )
         topic = TopicProduceData(place[0], partition_data=[PartitionProduceData(place[1], packed)])
         request = ProduceRequest(self._id, _ALL, int(self._connection.timeout_s * 1000), [topic])
-        self._settle(leader.address, IN_FLIGHT - 1)
+        self._await_responses(leader.address, IN_FLIGHT - 1)
         awaited = self._leaders.link(leader.address).send(request, _PRODUCE)
         self._sent.setdefault(leader.address, deque()).append(awaited)
         self._used_s = time.monotonic()
 
-    def _settle(self, address: Address, most: int) -> None:
+    def _await_responses(self, address: Address, most: int) -> None:
         """Wait until at most `most` requests to a broker are in flight."""
         sent = self._sent.get(address)
         while sent and len(sent) > most:
@@ -214,7 +216,7 @@ class BulkProducer:
                 for part in topic.partition_responses:
                     checked(part.error_code, part.error_message)
 
-    def _is_quiet(self) -> bool:
+    def _drain(self) -> bool:
         """Collect outstanding responses, and return whether no Produce request can still arrive at a broker.
 
         A batch that arrives after the abort marker can hang forever, or become part of the next commit. If that is
@@ -231,24 +233,24 @@ class BulkProducer:
 
     # -- partitioning
 
-    def _place(self, topic: str, key: bytes) -> Key:
+    def _partition_of(self, topic: str, key: bytes) -> Key:
         """The partition of a key."""
-        if not self._joined and not self._batches:
-            self._look_around()
-        place = self._places.get((topic, key))
+        if not self._added and not self._batches:
+            self._refresh_between_transactions()
+        place = self._partitions.get((topic, key))
         if place is None:
             if topic not in self._leaders.partitions:
                 _patiently(lambda: self._find(topic), _MADE, _MAKING_S)
-            if len(self._places) >= _KEYS:
-                self._places.clear()
-            place = self._places[topic, key] = topic, partition_of(key, self._leaders.partitions[topic])
+            if len(self._partitions) >= _KEYS:
+                self._partitions.clear()
+            place = self._partitions[topic, key] = topic, partition_of(key, self._leaders.partitions[topic])
         return place
 
     def _find(self, topic: str) -> int:
         self._leaders.refresh({*self._leaders.partitions, topic}, create=True)
         return 0 if self._leaders.of((topic, 0)) is not None else ErrorCode.LEADER_NOT_AVAILABLE
 
-    def _look_around(self) -> None:
+    def _refresh_between_transactions(self) -> None:
         """Between transactions: reconnect, since brokers close idle connections, and look for added partitions."""
         now = time.monotonic()
         if now - self._used_s > _IDLE_S:
@@ -259,14 +261,14 @@ class BulkProducer:
             self._known_s = -math.inf
         if now - self._known_s > _FRESH_S:
             self._leaders.refresh(list(self._leaders.partitions))
-            self._places.clear()
+            self._partitions.clear()
             self._known_s = self._used_s = now
 
     # -- the transaction
 
-    def _join(self, places: Iterable[Key]) -> None:
+    def _add_partitions(self, places: Iterable[Key]) -> None:
         """Add partitions to the transaction before writing to them."""
-        new = [place for place in places if place not in self._joined]
+        new = [place for place in places if place not in self._added]
         if not new:
             return
         topics: dict[str, AddPartitionsToTxnTopic] = {}
@@ -280,7 +282,7 @@ class BulkProducer:
         )
 
         def ask() -> int:
-            answer = self._coordinate(request, AddPartitionsToTxnResponse, _ADD)
+            answer = self._ask_coordinator(request, AddPartitionsToTxnResponse, _ADD)
             codes = [
                 part.partition_error_code
                 for topic in answer.results_by_topic_v3_and_below
@@ -289,14 +291,14 @@ class BulkProducer:
             return next((code for code in codes if code != ErrorCode.OPERATION_NOT_ATTEMPTED and code), 0)
 
         _patiently(ask, _PASSING)
-        self._joined.update(new)
+        self._added.update(new)
 
     def _end(self, *, committed: bool) -> None:
         request = EndTxnRequest(self._id, self._producer_id, self._epoch, committed)
-        _patiently(lambda: self._coordinate(request, EndTxnResponse, _END).error_code, _PASSING)
-        self._joined.clear()
+        _patiently(lambda: self._ask_coordinator(request, EndTxnResponse, _END).error_code, _PASSING)
+        self._added.clear()
 
-    def _coordinate(self, request: Any, response: type[R], version: int) -> R:
+    def _ask_coordinator(self, request: Any, response: type[R], version: int) -> R:
         return self._brokers.node(self._coordinator).ask(request, response, version)
 
 

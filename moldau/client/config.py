@@ -140,7 +140,7 @@ class Connection:
         self.check()
         return AdminClient({**(extra or {}), **self._settings()})
 
-    def refusal(self, timeout_s: float = 1.0) -> KafkaException | None:
+    def first_connection_error(self, timeout_s: float = 1.0) -> KafkaException | None:
         """librdkafka's first connection error, such as a TLS or SASL mismatch; None if it reports none.
 
         The calls of confluent-kafka only say "transport failure" or "timed out".

@@ -53,7 +53,7 @@ def find_cause(connection: Connection) -> Exception | None:
             nodes = brokers.nodes()
     except (MoldauError, OSError) as error:
         # librdkafka supports more logins and often knows the reason, but not why a server is silent.
-        refusal = None if isinstance(error, NoAnswer) else quick.refusal()
+        refusal = None if isinstance(error, NoAnswer) else quick.first_connection_error()
         return refusal or NotServed(
             f"{connection.bootstrap} accepts connections but does not respond to requests: {error}"
         )

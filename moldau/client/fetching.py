@@ -113,7 +113,7 @@ class BulkReader:
         self._positions: dict[Key, int] = {}
         self._ends: dict[Key, int] = {}  # as of the last response
         self._topic_ids: dict[str, bytes] = {}
-        self._flights: dict[Address, _Flight] = {}
+        self._in_flight: dict[Address, _Flight] = {}
         self._stale = True  # the leaders must be refreshed
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
@@ -128,7 +128,7 @@ class BulkReader:
         self.close()
 
     def close(self) -> None:
-        self._flights.clear()
+        self._in_flight.clear()
         self._leaders.close()
 
     @property
@@ -151,7 +151,7 @@ class BulkReader:
             self._ends.pop(key, None)
             self.empty_at_ms.pop(key, None)
 
-    def keep_behind(self, ends: Mapping[Key, int]) -> bool:
+    def forget_finished(self, ends: Mapping[Key, int]) -> bool:
         """Stop reading the partitions that have reached `ends`. Returns whether any are left."""
         self.forget([key for key, position in self._positions.items() if position >= ends[key]])
         return bool(self._positions)
@@ -186,7 +186,7 @@ class BulkReader:
             asked.setdefault(leader.address, {}).setdefault(topic, []).append(part)
         found: dict[Key, int] = {}
         for address, topics in asked.items():
-            self._flights.pop(address, None)
+            self._in_flight.pop(address, None)
             self._leaders.drop(address)  # it may have a request in flight
             isolation = 0 if with_open else self._isolation
             request = ListOffsetsRequest(
@@ -231,13 +231,13 @@ class BulkReader:
         if not self._positions or time.monotonic() < self._retry_at:
             return
         if self._stale:
-            self._look_up()
+            self._refresh_leaders()
         wanted: dict[Address, list[tuple[Key, Leader]]] = {}
         for key in self._positions:
             leader = self._leaders.of(key)
             if leader is None:
                 self._retry_later()
-            elif leader.address not in self._flights:
+            elif leader.address not in self._in_flight:
                 wanted.setdefault(leader.address, []).append((key, leader))
         for address, partitions in wanted.items():
             link = self._leaders.link(address)
@@ -248,9 +248,9 @@ class BulkReader:
                 raise
             positions = {key: self._positions[key] for key, _ in partitions}
             names = {leader.topic_id: topic for (topic, _), leader in partitions}
-            self._flights[address] = _Flight(link, awaited, positions, names, time.time_ns() // 1_000_000)
+            self._in_flight[address] = _Flight(link, awaited, positions, names, time.time_ns() // 1_000_000)
 
-    def _look_up(self) -> None:
+    def _refresh_leaders(self) -> None:
         topics = {topic for topic, _ in self._positions}
         self._leaders.refresh(topics)
         for key in self._positions:
@@ -278,14 +278,14 @@ class BulkReader:
 
     def _receive(self, timeout_s: float) -> list[Part]:
         """Wait for the first response, and process all that have arrived."""
-        if not self._flights:
+        if not self._in_flight:
             time.sleep(min(timeout_s, _RETRY_S))
             return []
-        links = {flight.link: address for address, flight in self._flights.items()}
+        links = {flight.link: address for address, flight in self._in_flight.items()}
         ready = [link for link in links if link.has_bytes()] or _readable(links, timeout_s)
         parts: list[Part] = []
         for link in ready:
-            flight = self._flights.pop(links[link])
+            flight = self._in_flight.pop(links[link])
             try:
                 response = link.receive(flight.awaited, FetchResponse)
             except Unreachable:

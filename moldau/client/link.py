@@ -87,7 +87,7 @@ class BrokerLink:
         """Send a request and wait for its response. Raises NotSpoken, Unreachable, CorruptData."""
         return self.receive(self.send(request, version), response)
 
-    def greet(self, timeout_s: float) -> None:
+    def probe(self, timeout_s: float) -> None:
         """Check that the broker responds within this time. Raises Unreachable."""
         before = self._socket.gettimeout()
         self._socket.settimeout(timeout_s)
@@ -116,7 +116,7 @@ class BrokerLink:
     def receive(self, awaited: Awaited, response: type[R]) -> R:
         """Wait for the next response; they arrive in request order. Raises Unreachable, CorruptData."""
         try:
-            frame = self._exactly(frame_size(self._exactly(SIZE.size)))
+            frame = self._read_exactly(frame_size(self._read_exactly(SIZE.size)))
         except CorruptData:
             self.is_broken = True
             raise
@@ -142,7 +142,7 @@ class BrokerLink:
     def close(self) -> None:
         self._socket.close()
 
-    def _exactly(self, size: int) -> bytearray:
+    def _read_exactly(self, size: int) -> bytearray:
         found = bytearray(size)
         rest = memoryview(found)
         while rest:

@@ -36,14 +36,14 @@ class Brokers:
     def any(self) -> BrokerLink:
         """A connection to the first bootstrap server that responds. Raises Unreachable."""
         if self._first is None or self._first.is_broken:
-            self._first = self._first_that_answers()
+            self._first = self._connect_to_bootstrap()
         return self._first
 
     def refresh(self) -> None:
         """Discard the cached broker list. For pools that stay open for long."""
         self._metadata = None
 
-    def _first_that_answers(self) -> BrokerLink:
+    def _connect_to_bootstrap(self) -> BrokerLink:
         servers = self._connection.bootstrap.split(",")
         # A silent server must leave time for the others.
         share_s = self._connection.timeout_s / len(servers)
@@ -52,7 +52,7 @@ class Brokers:
             try:
                 link = self._link(split_address(server), share_s)
                 if len(servers) > 1:
-                    link.greet(share_s)  # a frozen process or a proxy without a broker also accepts connections
+                    link.probe(share_s)  # a frozen process or a proxy without a broker also accepts connections
                 return link
             except Unreachable as error:
                 problems.append(error)

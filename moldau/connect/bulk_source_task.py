@@ -62,7 +62,7 @@ def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Co
         try:
             ended = bulk.run()
         except Interrupted as error:
-            if task.stopping.asked:
+            if task.stopping.is_requested:
                 logger.info(
                     "%s is stopping; uncommitted records are read again at the next start: %s", config.name, error
                 )
@@ -137,5 +137,5 @@ class BulkSourceTask(SourceTask):
             yield
         except (MoldauError, OSError) as error:
             if isinstance(error, KafkaError) and error.code in _FENCED:
-                raise self._taken_over(str(error)) from error
+                raise self._fenced(str(error)) from error
             raise Interrupted(str(error)) from error

@@ -43,7 +43,7 @@ class DeadLetters:
         self._connection = connection
         self._task = task
         self._producer: Producer | None = None
-        self._refused: list[KafkaError] = []
+        self._rejected: list[KafkaError] = []
 
     def take(self, message: Message, stage: Stage, error: Exception, why: str) -> None:
         """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
@@ -67,8 +67,8 @@ class DeadLetters:
         if self._producer is None:
             return
         left = self._producer.flush(_ANSWER_S)
-        if self._refused:
-            raise KafkaException(self._refused[0])
+        if self._rejected:
+            raise KafkaException(self._rejected[0])
         if left:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not in the dead-letter topic"))
 
@@ -105,7 +105,7 @@ class DeadLetters:
 
     def _delivered(self, error: KafkaError | None, _message: object) -> None:
         if error is not None:
-            self._refused.append(error)
+            self._rejected.append(error)
 
     def _headers(self, message: Message, stage: Stage, error: Exception, why: str) -> list[tuple[str, Any]]:
         headers: list[tuple[str, Any]] = list(headers_of(message))

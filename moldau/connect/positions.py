@@ -72,7 +72,7 @@ class StoredPositions:
             # After partitions are added, a key may move to another one. The later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
             deadline = time.monotonic() + _LONGEST_WAIT_S
-            while reader.keep_behind(ends):
+            while reader.forget_finished(ends):
                 if time.monotonic() > deadline:
                     raise Unreachable(f"{topic} cannot be read to its end: {reader.problem or 'a transaction is open'}")
                 for part in reader.read(1.0):

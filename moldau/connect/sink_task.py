@@ -104,8 +104,8 @@ class SinkTask:
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._dead = DeadLetters(config, self._settings, connection, task)
         self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
-        self._sent: _Sent | None = None  # the batch in flight
-        self._beyond: dict[TopicPartition, int] = {}  # the offsets after that batch
+        self._in_flight: _Sent | None = None  # the batch in flight
+        self._in_flight_offsets: dict[TopicPartition, int] = {}  # the offsets after that batch
         self._committed: dict[TopicPartition, int] = {}
         self._records = 0  # since the last commit
         self._at_end: set[TopicPartition] = set()
@@ -169,7 +169,7 @@ class SinkTask:
         try:
             self._read_and_write()
         finally:
-            self._settle()  # also where reading fails: the records before that are good
+            self._await_in_flight()  # also where reading fails: the records before that are good
         self._commit()
 
     def _has_topics(self) -> bool:
@@ -195,9 +195,9 @@ class SinkTask:
     def _read_and_write(self) -> None:
         due = time.monotonic() + self._commit_s
         read_s = time.monotonic()
-        while not self._task.stopping.asked:
+        while not self._task.stopping.is_requested:
             if self._task.is_paused is not (self._task.state is State.PAUSED):
-                self._pause_or_go_on()
+                self._pause_or_resume()
             messages = self._read()
             if messages:
                 self._check_topic_ids()
@@ -219,17 +219,17 @@ class SinkTask:
         try:
             self._topic_ids.check()
         except BaseException:
-            self._settle()
+            self._await_in_flight()
             self._written.clear()  # offsets of the old topic must not be committed for the new one
             raise
 
     def _read(self) -> list[Message]:
         """Wait for one message, and return it with those that are already fetched."""
-        first = self._consumer.poll(_POLL_S if self._sent is None else 0)
+        first = self._consumer.poll(_POLL_S if self._in_flight is None else 0)
         if self._failure is not None:
             raise self._failure
         if first is None:
-            self._settle()  # nothing to do meanwhile
+            self._await_in_flight()  # nothing to do meanwhile
             return []
         messages = [first, *self._consumer.consume(self._batch - 1, 0)] if self._batch > 1 else [first]
         if self._failure is not None:
@@ -263,12 +263,12 @@ class SinkTask:
         try:
             records, sources = self._rows(messages, after) or self._converted(messages), messages
         except ConversionFailed:  # retry record by record
-            self._settle()  # this may be the end of the task, and the records before are good
+            self._await_in_flight()  # this may be the end of the task, and the records before are good
             records, sources = self._converted_one_by_one(messages)
-        self._settle()
+        self._await_in_flight()
         if records:
             self._send(records, sources)
-        self._beyond = after
+        self._in_flight_offsets = after
 
     def _converted_one_by_one(self, messages: Sequence[Message]) -> tuple[list[SinkRecord], list[Message]]:
         records: list[SinkRecord] = []
@@ -290,27 +290,27 @@ class SinkTask:
         """
         if records and self._sink.stores_offsets:
             self._send(records, sources)
-            self._settle()
+            self._await_in_flight()
 
     def _send(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        """Pass records to the sink. `_settle` waits for the result, so that the next ones are fetched meanwhile."""
+        """Pass records to the sink. `_await_in_flight` waits for the result, so that the next ones are fetched meanwhile."""
         self._dead.flush()  # first: the sink may store offsets beyond the skipped records
         try:
             if self._tracer is None:
                 finish = self._sink.begin_put(records)
                 require_sync(finish, "the function that begin_put returns")
-                self._sent = _Sent(records, sources, finish)
+                self._in_flight = _Sent(records, sources, finish)
             else:
                 self._trace(self._tracer, records)
-                self._sent = _Sent(records, sources, lambda: None)
+                self._in_flight = _Sent(records, sources, lambda: None)
         except BadRecords as bad:
             self._send_without(bad, records, sources)
 
-    def _settle(self) -> None:
+    def _await_in_flight(self) -> None:
         """Wait for the batch in flight."""
-        beyond, self._beyond = self._beyond, {}
-        while self._sent is not None:
-            (records, sources, finish), self._sent = self._sent, None
+        beyond, self._in_flight_offsets = self._in_flight_offsets, {}
+        while self._in_flight is not None:
+            (records, sources, finish), self._in_flight = self._in_flight, None
             try:
                 finish()
             except BadRecords as bad:
@@ -399,7 +399,7 @@ class SinkTask:
 
     def _commit(self) -> None:
         """Flush the sink and commit the offsets that it returns."""
-        self._settle()
+        self._await_in_flight()
         new = {place: offset for place, offset in self._written.items() if self._committed.get(place) != offset}
         if not new:
             return
@@ -417,7 +417,7 @@ class SinkTask:
         self._task.stored(self._records)
         self._records = 0
 
-    def _pause_or_go_on(self) -> None:
+    def _pause_or_resume(self) -> None:
         """A paused task stays in its group."""
         partitions = [KafkaPartition(*place) for place in self._assigned]
         if self._task.is_paused:
@@ -432,7 +432,7 @@ class SinkTask:
 
     def _assign(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         try:
-            self._settle()
+            self._await_in_flight()
             places = [TopicPartition(each.topic, each.partition) for each in partitions]
             self._topic_ids.assign({place.topic for place in places})
             self._sink.topic_ids = self._topic_ids.ids
@@ -461,7 +461,7 @@ class SinkTask:
     def _lose(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         """The partitions are already reassigned, and resume at their committed offsets."""
         try:
-            self._settle()
+            self._await_in_flight()
             self._leave(partitions)
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error

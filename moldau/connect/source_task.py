@@ -83,8 +83,8 @@ class SourceTask:
         # A commit fails if a record was rejected, but does not say why. Delivery reports do, but cost too much for
         # every record. They are needed only until the first commit, because a failed task restarts with the same
         # records.
-        self._explains = self._transactional
-        self._refused: list[KafkaError] = []
+        self._wants_delivery_reports = self._transactional
+        self._rejected: list[KafkaError] = []
         self._producer: Producer
 
     def run(self) -> bool:
@@ -104,12 +104,12 @@ class SourceTask:
         except KafkaException as error:
             if error.args[0].code() not in _FENCED:
                 raise
-            raise self._taken_over(error.args[0].str()) from error
+            raise self._fenced(error.args[0].str()) from error
         finally:
             self._close()
             source.stop()
 
-    def _taken_over(self, why: str) -> TakenOver:
+    def _fenced(self, why: str) -> TakenOver:
         return TakenOver(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
 
     def _open(self) -> None:
@@ -171,7 +171,7 @@ class SourceTask:
             interval_s = 0.0
         due = 0.0
         self.began_s = time.monotonic()
-        while not self._task.stopping.asked:
+        while not self._task.stopping.is_requested:
             if self._task.is_paused:
                 self._commit(source)
                 self._pause()
@@ -253,24 +253,24 @@ class SourceTask:
         except KafkaException as error:
             if error.args[0].code() not in _FENCED:
                 self._producer.poll(0)
-                self._raise_refused()
+                self._raise_rejected()
             raise
-        self._in_transaction = self._explains = False
+        self._in_transaction = self._wants_delivery_reports = False
 
     def _flush(self) -> None:
         left = self._producer.flush(_ANSWER_S)
-        self._raise_refused()
+        self._raise_rejected()
         if left:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not acknowledged"))
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
         # A purge follows another error, which the next call raises.
-        if error is not None and error.code() not in _PURGED and not self._refused:
-            self._refused.append(KafkaError(error.code(), f"topic {message.topic()}: {error.str()}"))
+        if error is not None and error.code() not in _PURGED and not self._rejected:
+            self._rejected.append(KafkaError(error.code(), f"topic {message.topic()}: {error.str()}"))
 
-    def _raise_refused(self) -> None:
-        if self._refused:
-            raise KafkaException(self._refused[0])
+    def _raise_rejected(self) -> None:
+        if self._rejected:
+            raise KafkaException(self._rejected[0])
 
     def _produce(self, records: Sequence[SourceRecord]) -> None:
         encode_key, encode_value = self._config.key_converter.encode, self._config.value_converter.encode
@@ -301,7 +301,7 @@ class SourceTask:
 
     def _send_all(self, topic: str, key: bytes | None, values: Sequence[bytes | None]) -> None:
         """Produce many values with one key, without a Python loop."""
-        if self._explains:
+        if self._wants_delivery_reports:
             for value in values:
                 self._send(topic, key, value)
             return
@@ -319,7 +319,7 @@ class SourceTask:
                 sent = refused + 1
 
     def _send(self, topic: str, key: bytes | None, value: bytes | None, **more: Any) -> None:
-        if self._explains:
+        if self._wants_delivery_reports:
             more["on_delivery"] = self._delivered
         while True:
             try:
@@ -328,7 +328,7 @@ class SourceTask:
                 return
             except BufferError:
                 self._producer.poll(0.05)
-                self._raise_refused()
+                self._raise_rejected()
             except KafkaException as error:
                 self._not_sent(topic, error.args[0], value)
                 return
@@ -338,7 +338,7 @@ class SourceTask:
         if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
             if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
                 self._producer.poll(0)
-                self._raise_refused()
+                self._raise_rejected()
             raise KafkaException(error)
         size = len(value or b"")
         self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}", value)

@@ -87,7 +87,7 @@ class Task:
         self._woken.set()
 
     def ask_to_stop(self) -> None:
-        self.stopping.ask()
+        self.stopping.request()
         self._woken.set()
 
     def interrupt(self) -> None:
@@ -120,7 +120,7 @@ class Task:
             logger.warning("%s skipped %d records because of errors.tolerance=all", self.name, self.skipped)
 
     def _run_with_restarts(self) -> None:
-        while not self.stopping.asked:
+        while not self.stopping.is_requested:
             try:
                 self._run(self)
                 if self.once:
@@ -131,7 +131,7 @@ class Task:
                 is_final = isinstance(error, TaskFailed | ConfigError) or is_denial(error)
                 if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
                     return
-                if self.stopping.asked:
+                if self.stopping.is_requested:
                     logger.warning("%s stopped before it could commit: %s", self.name, summary(error))
                     return
                 self._report(error, wait_s)

@@ -137,7 +137,7 @@ def _login(site: Site, session: Session, target: Target) -> Login | None:
         raise PageError(
             f"{target.name} has no SASL login, so the console shows it only on 127.0.0.1, not to other machines.", 403
         )
-    return site.sessions.nobody(target)
+    return site.sessions.anonymous_login(target)
 
 
 def _context(

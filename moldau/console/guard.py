@@ -46,7 +46,7 @@ class Guard:
             await self._app(scope, receive, send)
             return
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
-        refusal = self.refusal(scope["method"], headers)
+        refusal = self.rejection_reason(scope["method"], headers)
         if refusal:
             await _refuse(send, refusal)
             return
@@ -61,7 +61,7 @@ class Guard:
 
         await self._app(scope, receive, send_guarded)
 
-    def refusal(self, method: str, headers: dict[str, str]) -> str:
+    def rejection_reason(self, method: str, headers: dict[str, str]) -> str:
         """The reason for rejecting a request; empty if it is allowed."""
         host = headers.get("host", "")
         name = _name(host)

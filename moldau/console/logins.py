@@ -41,17 +41,17 @@ class Login:
         self.user = user
         self.store: dict[str, Any] = {}
         self.ended = threading.Event()
-        self.at_end: list[Callable[[], None]] = []  # callbacks that close the objects in `store`
+        self.on_close: list[Callable[[], None]] = []  # callbacks that close the objects in `store`
         self._cache = Cache(executor)
         self._idle: list[tuple[float, Brokers]] = []
         self._streams = threading.BoundedSemaphore(STREAMS_MAX)
 
-    def snapshot(self, key: str, load: Callable[[Connection], T]) -> Timed[T]:
+    def cached(self, key: str, load: Callable[[Connection], T]) -> Timed[T]:
         """The cached result of `load`. It may block, and runs in the background once a value is cached."""
         return self._cache.get(key, lambda: load(self.connection))
 
-    def survey(self, key: str, load: Callable[[Brokers], T]) -> Timed[T]:
-        """Like `snapshot`, but `load` gets pooled broker connections."""
+    def cached_with_brokers(self, key: str, load: Callable[[Brokers], T]) -> Timed[T]:
+        """Like `cached`, but `load` gets pooled broker connections."""
 
         def with_links() -> T:
             with self.brokers() as brokers:
@@ -110,8 +110,8 @@ class Login:
     def close(self) -> None:
         """Close the login's streams and connections."""
         self.ended.set()
-        while self.at_end:
-            self.at_end.pop()()
+        while self.on_close:
+            self.on_close.pop()()
         while self._idle:
             self._idle.pop()[1].__exit__(None, None, None)
 
@@ -144,7 +144,7 @@ class Sessions:
 
     def find(self, session_id: str, *, used: bool = True) -> Session | None:
         """The session of a cookie, unless it has expired. `used` resets its idle time."""
-        self.end_idle()
+        self.expire_idle()
         session = self._sessions.get(session_id)
         if session is not None and used:
             session.used_at = self._now()
@@ -175,7 +175,7 @@ class Sessions:
         if login is not None:
             login.close()
 
-    def nobody(self, target: Target) -> Login:
+    def anonymous_login(self, target: Target) -> Login:
         """The shared anonymous login for a cluster without authentication."""
         with self._lock:
             if target.name not in self._shared:
@@ -187,7 +187,7 @@ class Sessions:
         with self._lock:
             return [*self._shared.values(), *(each for one in self._sessions.values() for each in one.logins.values())]
 
-    def end_idle(self) -> None:
+    def expire_idle(self) -> None:
         """Close the sessions that have expired."""
         earliest = self._now() - self._idle_s
         with self._lock:

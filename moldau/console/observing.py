@@ -33,10 +33,10 @@ class Observing:
 
     def _run(self) -> None:
         while not self._stopped.wait(self._every_s):
-            self._site.sessions.end_idle()
-            self.look()
+            self._site.sessions.expire_idle()
+            self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         for login in self._site.sessions.logins():
             for page in self._pages:
                 if page.observe is None or self._stopped.is_set() or login.ended.is_set():

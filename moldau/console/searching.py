@@ -234,7 +234,7 @@ class Search:
                         break
                     self._scanned += 1
                     self._oldest.setdefault(key, record.timestamp)
-                    shown = self._passing(part.partition, record)
+                    shown = self._match(part.partition, record)
                     if shown is not None:
                         found.append(shown)
                         held += shown.size
@@ -245,7 +245,7 @@ class Search:
                 if part.next_position >= ends[key] or of_key[key] == each_max:
                     left.discard(key)
                     self.reader.forget([key])
-            reason = self._used_up()
+            reason = self._limit_reached()
             if reason:
                 yield found, reason
                 return
@@ -261,7 +261,7 @@ class Search:
             self.reader.seek(self.reader.offsets([gone.key], EARLIEST))
             return []
 
-    def _used_up(self) -> str:
+    def _limit_reached(self) -> str:
         if self.ended.is_set():
             return "the session has ended"
         if self.now_s() - self._began_s > self.wanted.seconds_max:
@@ -270,7 +270,7 @@ class Search:
             return f"{self.wanted.records_max} records were read: narrow the search, or start elsewhere"
         return ""
 
-    def _passing(self, partition: int, record: object) -> Shown | None:
+    def _match(self, partition: int, record: object) -> Shown | None:
         """The displayable record, if it matches. Masking applies before matching."""
         shown = self.records.shown(partition, record)  # type: ignore[arg-type]
         wanted = self.wanted
@@ -322,7 +322,7 @@ class Search:
                     self._skipped += max(0, len(records) - left)
                     records = records[-left:]
                 self._scanned += len(records)
-                passing = [shown for each in records if (shown := self._passing(part.partition, each)) is not None]
+                passing = [shown for each in records if (shown := self._match(part.partition, each)) is not None]
                 dropped = max(0, len(passing) - left)
                 self._skipped += dropped
                 self._matched -= dropped

@@ -78,7 +78,7 @@ def connectors_seen(context: Context) -> Timed[list[ConnectorStatus]]:
     if not context.site.options.connect:
         return Timed([], 0.0)
     try:
-        found, age_s, problem = context.login.snapshot("connectors", lambda _: connect(context).connectors())
+        found, age_s, problem = context.login.cached("connectors", lambda _: connect(context).connectors())
         view = seen(context.login).value
         return Timed(visible_connectors(found, view.state, view.groups), age_s, problem)
     except MoldauError as error:

@@ -111,7 +111,7 @@ def _decode(context: Context) -> Decode | None:
         return None
     if "decoder" not in context.login.store:
         client = registry_client(context.registry, context.login.connection.settings)
-        context.login.at_end.append(client.close)
+        context.login.on_close.append(client.close)
         context.login.store["decoder"] = Decoder(client)
     decoder: Decoder = context.login.store["decoder"]
 

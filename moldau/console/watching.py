@@ -85,7 +85,7 @@ class Watch:
         """Whether a background poll is due."""
         return self._now() - self._looked_at >= SHARE * self._took_s
 
-    def look(self, brokers: Brokers) -> Seen:
+    def poll(self, brokers: Brokers) -> Seen:
         """Raises Unreachable, LoginFailed, KafkaError."""
         with self._lock:
             began_s = self._now()
@@ -163,7 +163,7 @@ def watch_of(login: Login) -> Watch:
 
 def seen(login: Login) -> Timed[Seen]:
     """The latest snapshot, with its age."""
-    return login.survey(KEY, watch_of(login).look)
+    return login.cached_with_brokers(KEY, watch_of(login).poll)
 
 
 def may_here(login: Login, operation: Operation) -> bool:

@@ -37,13 +37,13 @@ class Follower:
                 return
             number = self._begun[partition] = self._begun[partition] + 1
             try:
-                await self._read_up(partition)
+                await self._read_to_end(partition)
             except Exception as error:
                 self._ended[partition] = number, error
                 raise
             self._ended[partition] = number, None
 
-    async def _read_up(self, partition: int) -> None:
+    async def _read_to_end(self, partition: int) -> None:
         index, end, held = self._index, -1, 0
         while True:
             position = index.position(partition)

@@ -58,20 +58,20 @@ class StreamIndex:
 
     def position(self, partition: int) -> int:
         """The next offset to index."""
-        return self._known(partition)[0]
+        return self._offsets(partition)[0]
 
     def start(self, partition: int) -> int:
         """The log start offset."""
-        return self._known(partition)[1]
+        return self._offsets(partition)[1]
 
     def add(self, partition: int, page: Page) -> None:
         """Index a page that was fetched at `position`. Another process may have indexed it meanwhile."""
         run = self._database.execute
-        if self._known(partition) == (page.next_offset, page.start_offset):
+        if self._offsets(partition) == (page.next_offset, page.start_offset):
             return  # the common case: a reader's fetch found nothing new
         run("BEGIN IMMEDIATE")
         try:
-            known, start = self._known(partition)
+            known, start = self._offsets(partition)
             if page.start_offset > start:
                 run("DELETE FROM events WHERE partition = ? AND offset < ?", (partition, page.start_offset))
                 run("DELETE FROM joined")
@@ -84,7 +84,7 @@ class StreamIndex:
             raise
         run("COMMIT")
 
-    def _known(self, partition: int) -> tuple[int, int]:
+    def _offsets(self, partition: int) -> tuple[int, int]:
         """The next offset to index and the log start offset. Raises StoreError."""
         identity, next_offset, start_offset = self._database.execute(
             "SELECT value, next_offset, start_offset FROM about LEFT JOIN positions ON partition = ? "

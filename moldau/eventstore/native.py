@@ -59,7 +59,7 @@ class TopicLog:
         self.identity = ""
         self._connection = connection
         self._topic = AsyncTopic(connection, topic)
-        self._proven = False  # the broker was seen to reject a wrong version
+        self._verified = False  # the broker was seen to reject a wrong version
 
     async def open(self) -> None:
         topic = self._topic
@@ -73,8 +73,8 @@ class TopicLog:
             if not self.partitions:
                 raise
             await self.create()
-            await self._patiently(topic.open)
-        await self._patiently(self._check_condition)
+            await self._with_retries(topic.open)
+        await self._with_retries(self._check_condition)
         self.partitions = len(topic.leaders)
         self.identity = topic.id.hex()
 
@@ -136,8 +136,8 @@ class TopicLog:
         return partition_of(stream.encode(), self.partitions)
 
     async def append(self, stream: str, events: Sequence[Payload], expected: int, id: str, trace: str = "") -> int:
-        if not self._proven:
-            await self._prove(self.partition_of(stream))
+        if not self._verified:
+            await self._verify_version_check(self.partition_of(stream))
         batch = encode_events(stream, events, expected + 1, id, time.time_ns() // 1_000_000, trace)
         return await self._send(stream, expected, batch)
 
@@ -155,9 +155,9 @@ class TopicLog:
                     raise _Pending(stream, expected, int(found[2])) from None
                 raise Conflict(stream, expected, int(found[2])) from None
 
-        return await self._patiently(append)
+        return await self._with_retries(append)
 
-    async def _prove(self, partition: int) -> None:
+    async def _verify_version_check(self, partition: int) -> None:
         """Send an append that must conflict: a broker that ignores versions would accept anything."""
         number = 0
         while self.partition_of(f"{CANARY}-{number}") != partition:
@@ -166,11 +166,11 @@ class TopicLog:
         try:
             await self._send(name, 1, encode_events(name, [("moldau.canary", b"{}")], 2, "", 0))
         except Conflict:
-            self._proven = True
+            self._verified = True
         except KafkaError as error:
             if error.code is not ErrorCode.POLICY_VIOLATION:  # the stream limit is reached, so it tracks streams
                 raise
-            self._proven = True
+            self._verified = True
         else:
             raise StoreError(_needs_moldau(self._topic.name))
 
@@ -182,7 +182,7 @@ class TopicLog:
             except KafkaError as error:
                 if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
                     raise
-                first = await self._start_behind(partition, offset)
+                first = await self._start_after_deletion(partition, offset)
                 found = await self._topic.fetch(partition, first)
             events, traces = [], dict[str, None]()
             for batch in found.batches:
@@ -193,9 +193,9 @@ class TopicLog:
                             traces[trace] = None
             return Page(events, found.next_offset, found.end_offset, found.start_offset, traces)
 
-        return await self._patiently(fetch)
+        return await self._with_retries(fetch)
 
-    async def _start_behind(self, partition: int, offset: int) -> int:
+    async def _start_after_deletion(self, partition: int, offset: int) -> int:
         """The log start offset after an out-of-range fetch. Raises StoreError if the log ends before `offset`."""
         start = await self._topic.start(partition)
         if offset < start:
@@ -206,9 +206,9 @@ class TopicLog:
         )
 
     async def end(self, partition: int) -> int:
-        return await self._patiently(lambda: self._topic.end(partition))
+        return await self._with_retries(lambda: self._topic.end(partition))
 
-    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
         """Retry on retriable errors until the connection's timeout."""
         deadline = time.monotonic() + self._connection.timeout_s
         backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)

@@ -119,8 +119,8 @@ class Store:
         self._log = log
         self._index_path = "" if index is None else os.fspath(index)
         self._opened: tuple[StreamIndex, Follower] | None = None
-        self._folded = Folded()
-        self._turns = Turns()
+        self._state_cache = Folded()
+        self._write_queues = Turns()
         self.tracer: Tracer | None = None  # set on opening, if the program has configured OpenTelemetry
 
     def connect(self, connection: Connection) -> None:
@@ -137,7 +137,7 @@ class Store:
             await self._log.close()
             raise
         self._opened = index, Follower(self._log, index)
-        self._folded = Folded()
+        self._state_cache = Folded()
         self.tracer = self.tracer or ambient_tracer()
         return self
 
@@ -184,13 +184,13 @@ class Store:
             raise ValueError("append: `expected` must be a version of 0 or more, or None")
         if expected is not None:
             # A restarted caller reads the version first, and so expects the one that this very append produced.
-            known = None if id is None or not expected else await self._made(stream, expected, id)
+            known = None if id is None or not expected else await self._earlier_append_at(stream, expected, id)
             return known or await self._append(stream, payloads, expected, id or secrets.token_hex(16))
         own = id or secrets.token_hex(16)
-        async with self._turns.take(stream):
+        async with self._write_queues.take(stream):
             while True:
                 index = await self._caught_up(stream)
-                known = None if id is None else self._known(index, stream, id)
+                known = None if id is None else self._earlier_append(index, stream, id)
                 if known is not None:
                     return known
                 try:
@@ -219,26 +219,26 @@ class Store:
             if conflict.actual <= expected:
                 raise
             # This append may have succeeded with its response lost, and another writer appended since.
-            known = self._known(await self._caught_up(stream), stream, id)
+            known = self._earlier_append(await self._caught_up(stream), stream, id)
             if known is None:
                 raise
             return known
-        return Appended(expected + len(payloads), self._behind(stream, offset + len(payloads)))
+        return Appended(expected + len(payloads), self._position_after(stream, offset + len(payloads)))
 
-    async def _made(self, stream: str, version: int, id: str) -> Appended | None:
+    async def _earlier_append_at(self, stream: str, version: int, id: str) -> Appended | None:
         """The result of an append with this id, looked up once the index has reached `version`."""
         assert self._opened is not None, "the store is not open: use it inside `async with`"
         index, _ = self._opened
         if index.version(stream) < version:
             await self._caught_up(stream)
-        return self._known(index, stream, id)
+        return self._earlier_append(index, stream, id)
 
-    def _known(self, index: StreamIndex, stream: str, id: str) -> Appended | None:
+    def _earlier_append(self, index: StreamIndex, stream: str, id: str) -> Appended | None:
         """The result of an earlier append with this id, if the index has it."""
         found = index.appended(stream, id)
-        return None if found is None else Appended(found[1], self._behind(stream, found[2] + 1))
+        return None if found is None else Appended(found[1], self._position_after(stream, found[2] + 1))
 
-    def _behind(self, stream: str, next_offset: int) -> Position:
+    def _position_after(self, stream: str, next_offset: int) -> Position:
         return self._begin(None).behind(self._log.partition_of(stream), next_offset)
 
     async def handle(
@@ -250,7 +250,7 @@ class Store:
         `decide` or `evolve` raises; then nothing is appended.
         """
         stream = _text(stream, "stream")
-        async with self._turns.take(stream):
+        async with self._write_queues.take(stream):
             return await self._handle(decider, stream, command, _id_text(id))
 
     async def _handle(self, decider: Decider[C, S], stream: str, command: C, id: str | None) -> Appended:
@@ -258,14 +258,14 @@ class Store:
         while True:
             index = await self._caught_up(stream)
             if id is not None:
-                known = self._known(index, stream, id)
+                known = self._earlier_append(index, stream, id)
                 if known is not None:
                     return known
             (state, version, log_start), rebuild = self._fold(index, decider, stream)
             decided = sync_result(decider.decide(command, state), "a decider's decide")
             events = [self._codec.round_trip(event) for event in decided]
             if not events:
-                return Appended(version, self._behind(stream, index.position(partition)))
+                return Appended(version, self._position_after(stream, index.position(partition)))
             # `decide` may have changed a mutable state, so the events are tried on the one that a load would give.
             state = rebuild()
             try:
@@ -278,7 +278,7 @@ class Store:
             except Conflict:
                 continue
             if not id:  # with a caller's id, the stored events may be those of another attempt
-                self._folded.put(decider, stream, Kept(state, appended.version, log_start))
+                self._state_cache.put(decider, stream, Kept(state, appended.version, log_start))
             return appended
 
     # -- reading
@@ -295,11 +295,11 @@ class Store:
     def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> tuple[Kept, Callable[[], S]]:
         """The stream's state, and a function that returns it again as it was before anyone could change it."""
         start = index.start(self._log.partition_of(stream))
-        kept = self._folded.get(decider, stream, start)
+        kept = self._state_cache.get(decider, stream, start)
         after = 0 if kept is None else kept.version
         data, version = index.data(stream, after)
         if kept is not None and version == after:
-            self._folded.touch(decider, stream)
+            self._state_cache.touch(decider, stream)
             return kept, lambda: kept.state
         if kept is None and version and (first := index.first_version(stream)) != 1:
             raise StoreError(
@@ -316,8 +316,8 @@ class Store:
             return _evolve(decider, state, events)
 
         folded = Kept(replay(), version, start)
-        self._folded.put(decider, stream, folded)
-        immutable = self._folded.get(decider, stream, start) is folded  # no other state is cached
+        self._state_cache.put(decider, stream, folded)
+        immutable = self._state_cache.get(decider, stream, start) is folded  # no other state is cached
         return folded, (lambda: folded.state) if immutable else replay
 
     async def read(self, stream: str | UUID, *, after: int = 0) -> AsyncIterator[Recorded]:
@@ -326,7 +326,7 @@ class Store:
         index = await self._caught_up(stream)
         while events := index.events(stream, after + 1, PAGE):
             for stored in events:
-                yield self._recorded(stored, self._behind(stream, stored.offset + 1))
+                yield self._recorded(stored, self._position_after(stream, stored.offset + 1))
             after = events[-1].version
 
     async def read_all(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:

@@ -98,14 +98,14 @@ class BrokerAccess:
         self._now_s = now_s
         self._secret = secrets.token_bytes(32)
         self._known: OrderedDict[bytes, _Rights] = OrderedDict()
-        self._guard = threading.Lock()
+        self._lock = threading.Lock()
 
     def caller(self, authorization: str | None) -> Caller:
         credentials = _credentials(authorization)
         name = hashlib.blake2b((authorization or "").encode(), key=self._secret).digest()
         rights = self._rights(name)
         first = credentials.get("sasl.mechanism") or rights.mechanism or self._own_mechanism()
-        caller = self._as(credentials, first, rights)
+        caller = self._caller_for(credentials, first, rights)
         if rights.cluster is not None:
             return caller
         try:
@@ -113,14 +113,16 @@ class BrokerAccess:
         except Refusal as refused:
             if refused.code != NOT_LOGGED_IN or "sasl.mechanism" in credentials:
                 raise
-            caller = self._by_another(credentials, first, rights, refused)
-        with self._guard:
+            caller = self._try_other_mechanisms(credentials, first, rights, refused)
+        with self._lock:
             self._known[name] = rights
             if len(self._known) > CALLERS_MAX:
                 self._known.popitem(last=False)
         return caller
 
-    def _by_another(self, credentials: Mapping[str, str], tried: str, rights: _Rights, refused: Refusal) -> _LoggedIn:
+    def _try_other_mechanisms(
+        self, credentials: Mapping[str, str], tried: str, rights: _Rights, refused: Refusal
+    ) -> _LoggedIn:
         """Try the broker's other mechanisms. Raises the original error if all fail."""
         try:
             accepted = accepted_mechanisms(without_login(self._connection), CLIENT_ID)
@@ -128,7 +130,7 @@ class BrokerAccess:
             raise refused from None
         for mechanism in PASSWORDS:
             if mechanism in accepted and mechanism != tried:
-                caller = self._as(credentials, mechanism, rights)
+                caller = self._caller_for(credentials, mechanism, rights)
                 try:
                     caller.log_in()
                 except Refusal as error:
@@ -142,7 +144,7 @@ class BrokerAccess:
         mechanism = mechanism_of(self._connection.settings)
         return mechanism if mechanism in PASSWORDS else PASSWORDS[0]
 
-    def _as(self, credentials: Mapping[str, str], mechanism: str, rights: _Rights) -> _LoggedIn:
+    def _caller_for(self, credentials: Mapping[str, str], mechanism: str, rights: _Rights) -> _LoggedIn:
         rights.mechanism = mechanism
         # Drop the registry's own SASL login. Its TLS certificate stays: with SASL it is not an identity, and a listener
         # may require one from every client.
@@ -153,7 +155,7 @@ class BrokerAccess:
 
     def _rights(self, name: bytes) -> _Rights:
         """The cached entry, or an empty one that remembers the last mechanism that worked."""
-        with self._guard:
+        with self._lock:
             known = self._known.get(name)
             if known is not None and known.until_s > self._now_s():
                 self._known.move_to_end(name)
@@ -171,14 +173,14 @@ class _LoggedIn:
 
     def log_in(self) -> None:
         """Raises Refusal."""
-        self._ask(())
+        self._fetch_permissions(())
 
     def allowed(self, operation: Operation, names: Collection[str]) -> Collection[str]:
         topics = {name: subjects.parse(name).topic for name in names}
         known = self.rights.topics
         missing = set(topics.values()) - known.keys()
         if missing:
-            self._ask(sorted(missing))
+            self._fetch_permissions(sorted(missing))
         return [name for name, topic in topics.items() if self._may(operation, known.get(topic, 0))]
 
     def _may(self, operation: Operation, bits: int) -> bool:
@@ -197,7 +199,7 @@ class _LoggedIn:
                 40301, f"You may not {OPERATION_NAMES[operation]} the cluster, which imports and global settings need"
             )
 
-    def _ask(self, topics: Collection[str]) -> None:
+    def _fetch_permissions(self, topics: Collection[str]) -> None:
         rights = self.rights
         try:
             with Brokers(self._connection) as brokers:

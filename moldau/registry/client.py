@@ -107,13 +107,13 @@ class RegistryClient:
 
     def subjects(self, *, prefix: str = "", deleted: bool = False) -> list[str]:
         """The names of all subjects; `deleted` includes soft-deleted ones."""
-        found: list[str] = self.ask("GET", "/subjects", query=_given(subjectPrefix=prefix, deleted=deleted))
+        found: list[str] = self.request("GET", "/subjects", query=_given(subjectPrefix=prefix, deleted=deleted))
         return found
 
     def contexts(self) -> list[str]:
         """The default context is `.`; it is the only one if the registry does not support contexts."""
         try:
-            found: list[str] = self.ask("GET", "/contexts")
+            found: list[str] = self.request("GET", "/contexts")
         except (RegistryRefused, RegistryUnreachable) as error:
             if isinstance(error, RegistryNotListening) or getattr(error, "status", NOT_FOUND) != NOT_FOUND:
                 raise
@@ -121,24 +121,24 @@ class RegistryClient:
         return found
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[int]:
-        found: list[int] = self.ask("GET", f"/subjects/{_part(subject)}/versions", query=_given(deleted=deleted))
+        found: list[int] = self.request("GET", f"/subjects/{_part(subject)}/versions", query=_given(deleted=deleted))
         return found
 
     def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> Registered:
         path = f"/subjects/{_part(subject)}/versions/{_part(str(version))}"
-        return _registered(self.ask("GET", path, query=_given(deleted=deleted)))
+        return _registered(self.request("GET", path, query=_given(deleted=deleted)))
 
     def schema(self, schema_id: int, *, subject: str = "", form: str = "") -> Registered:
         """The schema of an id, as records carry it. `form`: see the API's `format`."""
         query = _given(subject=subject, format=form)
-        return _registered({"id": schema_id, **self.ask("GET", f"/schemas/ids/{schema_id}", query=query)})
+        return _registered({"id": schema_id, **self.request("GET", f"/schemas/ids/{schema_id}", query=query)})
 
     def schema_by_guid(self, guid: str) -> Registered:
-        return _registered({"id": -1, **self.ask("GET", f"/schemas/guids/{_part(guid)}")})
+        return _registered({"id": -1, **self.request("GET", f"/schemas/guids/{_part(guid)}")})
 
     def uses(self, schema_id: int, *, deleted: bool = False) -> list[tuple[str, int]]:
         """Subject and version of each place where the schema of an id is registered."""
-        found = self.ask("GET", f"/schemas/ids/{schema_id}/versions", query=_given(deleted=deleted))
+        found = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_given(deleted=deleted))
         return [(each["subject"], each["version"]) for each in found]
 
     def find(
@@ -146,7 +146,7 @@ class RegistryClient:
     ) -> Registered:
         """The version of `subject` that has this schema. `options`: normalize, deleted."""
         body = _body(text, kind, references)
-        return _registered(self.ask("POST", f"/subjects/{_part(subject)}", body, _given(**options)))
+        return _registered(self.request("POST", f"/subjects/{_part(subject)}", body, _given(**options)))
 
     def register(
         self,
@@ -159,7 +159,7 @@ class RegistryClient:
     ) -> int:
         """Register the schema under `subject` unless it already is, and return its id."""
         body = _body(text, kind, references)
-        answer = self.ask("POST", f"/subjects/{_part(subject)}/versions", body, _given(normalize=normalize))
+        answer = self.request("POST", f"/subjects/{_part(subject)}/versions", body, _given(normalize=normalize))
         return int(answer["id"])
 
     def check(
@@ -178,14 +178,16 @@ class RegistryClient:
         path = f"/compatibility/subjects/{_part(subject)}/versions"
         if version is not None:
             path = f"{path}/{_part(str(version))}"
-        answer = self.ask("POST", path, _body(text, kind, references), {"verbose": "true"})
+        answer = self.request("POST", path, _body(text, kind, references), {"verbose": "true"})
         if answer["is_compatible"]:
             return []
         return [str(each) for each in answer.get("messages") or ["the registry gave no reason"]]
 
     def referenced_by(self, subject: str, version: int | str) -> list[int]:
         """The ids of the schemas that refer to a version."""
-        found: list[int] = self.ask("GET", f"/subjects/{_part(subject)}/versions/{_part(str(version))}/referencedby")
+        found: list[int] = self.request(
+            "GET", f"/subjects/{_part(subject)}/versions/{_part(str(version))}/referencedby"
+        )
         return found
 
     def delete(self, subject: str, version: int | str | None = None, *, permanent: bool = False) -> list[int]:
@@ -193,7 +195,7 @@ class RegistryClient:
         path = f"/subjects/{_part(subject)}"
         if version is not None:
             path = f"{path}/versions/{_part(str(version))}"
-        answer = self.ask("DELETE", path, query=_given(permanent=permanent))
+        answer = self.request("DELETE", path, query=_given(permanent=permanent))
         return answer if isinstance(answer, list) else [answer]
 
     def level(self, subject: str | None = None, *, inherited: bool = True) -> str | None:
@@ -203,9 +205,9 @@ class RegistryClient:
     def set_level(self, level: str | None, subject: str | None = None) -> None:
         """None removes the subject's level, so that the global one applies."""
         if level is None:
-            self.ask("DELETE", _scoped("config", subject))
+            self.request("DELETE", _scoped("config", subject))
         else:
-            self.ask("PUT", _scoped("config", subject), {"compatibility": level})
+            self.request("PUT", _scoped("config", subject), {"compatibility": level})
 
     def mode(self, subject: str | None = None, *, inherited: bool = True) -> str | None:
         """READWRITE, READONLY, READONLY_OVERRIDE or IMPORT; as `level`."""
@@ -214,20 +216,22 @@ class RegistryClient:
     def set_mode(self, mode: str | None, subject: str | None = None, *, force: bool = False) -> None:
         """None removes the subject's mode, so that the global one applies."""
         if mode is None:
-            self.ask("DELETE", _scoped("mode", subject))
+            self.request("DELETE", _scoped("mode", subject))
         else:
-            self.ask("PUT", _scoped("mode", subject), {"mode": mode}, _given(force=force))
+            self.request("PUT", _scoped("mode", subject), {"mode": mode}, _given(force=force))
 
     def _setting(self, what: str, subject: str | None, field: str, missing: int, *, inherited: bool) -> str | None:
         try:
-            answer = self.ask("GET", _scoped(what, subject), query=_given(defaultToGlobal=inherited and bool(subject)))
+            answer = self.request(
+                "GET", _scoped(what, subject), query=_given(defaultToGlobal=inherited and bool(subject))
+            )
         except RegistryRefused as refused:
             if refused.code in (missing, SUBJECT_NOT_FOUND) and not inherited:
                 return None
             raise
         return str(answer[field])
 
-    def ask(self, method: str, path: str, body: Any = None, query: Mapping[str, str] | None = None) -> Any:
+    def request(self, method: str, path: str, body: Any = None, query: Mapping[str, str] | None = None) -> Any:
         """Send one request and return the decoded JSON response."""
         target = f"{self._path}{path}" + (f"?{urlencode(query)}" if query else "")
         headers = dict(self._headers)

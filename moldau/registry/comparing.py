@@ -16,7 +16,7 @@ def incompatibilities(
     state: State, parser: Parser, subject: str, schema: Schema, others: Sequence[Version], metadata: Any = None
 ) -> list[str]:
     """Messages about the newest of `others` (oldest first) that `schema` is incompatible with; empty if none."""
-    config = state.setting_in_force(Kind.CONFIG, subject)
+    config = state.effective_setting(Kind.CONFIG, subject)
     level, group = state.level(subject), config.get("compatibilityGroup")
     validates = bool(config.get("validateFields"))
     found = _reserved(schema, metadata, others[-1].metadata if others else None) if validates else []

@@ -108,7 +108,7 @@ def delete_mode(state: State, scope: str | None, *, recursive: bool = False) -> 
     records = unset_records(state, Kind.MODE, scope)
     if recursive and (scope is None or _is_context(scope)):
         context = DEFAULT if scope is None else subjects.context_of(scope)
-        for name in state.settings_below(Kind.MODE, context):
+        for name in state.subjects_with_setting(Kind.MODE, context):
             records += unset_records(state, Kind.MODE, name)
     elif found is None and scope is not None:
         raise errors.subject_not_found(scope)

@@ -56,7 +56,7 @@ def canonical(state: State, parser: Parser, subject: str, given: Given, *, is_ne
     references = tuple(
         each._replace(version=version.version) for each, version in zip(given.references, there, strict=True)
     )
-    config = state.setting_in_force(Kind.CONFIG, subject)
+    config = state.effective_setting(Kind.CONFIG, subject)
     validates = strict and config.get("validateNewSchemas") is not False
     schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
     if given.normalize or config.get("normalize"):
@@ -118,7 +118,7 @@ def register(state: State, parser: Parser, subject: str, given: Given) -> Decisi
             raise errors.invalid_schema("it is empty")
         given = _with_schema_of(latest, given)
     # By default a version inherits the metadata and rules of the previous one.
-    config = state.setting_in_force(Kind.CONFIG, subject)
+    config = state.effective_setting(Kind.CONFIG, subject)
     contracts.check_rules(given.rule_set)
     metadata = given.metadata if given.metadata is not None or latest is None else latest.metadata
     rule_set = given.rule_set if given.rule_set is not None or latest is None else latest.rule_set

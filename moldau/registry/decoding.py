@@ -82,7 +82,7 @@ class Decoder:
         self._client = client
         self._now_s = now_s
         self._schemas: OrderedDict[int | str, Schema | _Unknown] = OrderedDict()
-        self._guard = threading.Lock()
+        self._lock = threading.Lock()
         self._outage: _Unknown | None = None
 
     def decode(self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False) -> Decoded | None:
@@ -99,7 +99,7 @@ class Decoder:
             return Decoded(None, found.schema, schema.kind, f"the data does not fit schema {found.schema}: {error}")
 
     def _schema(self, name: int | str) -> Schema | _Unknown:
-        with self._guard:
+        with self._lock:
             known = self._schemas.get(name)
             if known is not None and not (isinstance(known, _Unknown) and known.until_s <= self._now_s()):
                 self._schemas.move_to_end(name)
@@ -107,7 +107,7 @@ class Decoder:
             if self._outage is not None and self._outage.until_s > self._now_s():
                 return self._outage
         loaded = self._load(name)
-        with self._guard:
+        with self._lock:
             if loaded is not self._outage:
                 self._schemas[name] = loaded
                 self._schemas.move_to_end(name)
@@ -120,7 +120,7 @@ class Decoder:
             found = self._client.schema(name) if isinstance(name, int) else self._client.schema_by_guid(name)
             schema = parse(found.kind, found.text, resolved(self._client, found), strict=False)
         except RegistryUnreachable as error:
-            with self._guard:
+            with self._lock:
                 if self._outage is None:  # log once per outage
                     logger.warning("records are shown without their schemas: %s", error)
                 self._outage = _Unknown(str(error), self._now_s() + RETRY_S)
@@ -129,7 +129,7 @@ class Decoder:
             return _Unknown(f"schema {name}: {error}", self._now_s() + UNKNOWN_S)
         except (ValueError, MoldauError) as error:
             return _Unknown(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
-        with self._guard:
+        with self._lock:
             self._outage = None
         return schema
 

@@ -22,7 +22,7 @@ class Forwarder:
         self._ca_file = ca_file
         self._address = ""
         self._client: RegistryClient | None = None
-        self._guard = threading.Lock()
+        self._lock = threading.Lock()
 
     def forward(self, address: str, request: Request) -> tuple[Reply, int] | None:
         """The leader's response, and the offset at which the write is visible. Raises Refusal.
@@ -45,12 +45,12 @@ class Forwarder:
         return reply, int(offset) if offset.isdecimal() else 0
 
     def close(self) -> None:
-        with self._guard:
+        with self._lock:
             if self._client is not None:
                 self._client.close()
 
     def _to(self, address: str) -> RegistryClient:
-        with self._guard:
+        with self._lock:
             if self._client is None or self._address != address:
                 if self._client is not None:
                     self._client.close()

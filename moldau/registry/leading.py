@@ -137,7 +137,7 @@ class Leadership:
         now_s = time.monotonic()
         if now_s >= self._confluent_checked_until_s:
             try:
-                at_work = self._confluent.is_at_work()
+                at_work = self._confluent.is_active()
             except MoldauError as error:
                 raise errors.not_stored(f"Nothing can be written now: {error}") from None
             self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S

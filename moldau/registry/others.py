@@ -32,7 +32,7 @@ class ConfluentGroup:
         self._brokers: Brokers | None = None
         self._coordinator = -1
 
-    def is_at_work(self) -> bool:
+    def is_active(self) -> bool:
         """Raises Unreachable, LoginFailed, KafkaError."""
         deadline = time.monotonic() + self._connection.timeout_s
         while True:

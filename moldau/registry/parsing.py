@@ -25,8 +25,8 @@ class Parser:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._kept: OrderedDict[_Key, Schema] = OrderedDict()
-        self._guard = threading.Lock()
+        self._cache: OrderedDict[_Key, Schema] = OrderedDict()
+        self._lock = threading.Lock()
 
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[Reference] = (), *, strict: bool = True
@@ -35,10 +35,10 @@ class Parser:
         if kind not in KINDS:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         key = kind, text, tuple(self._resolved(subject, references)), strict
-        with self._guard:
-            kept = self._kept.get(key)
+        with self._lock:
+            kept = self._cache.get(key)
             if kept is not None:
-                self._kept.move_to_end(key)
+                self._cache.move_to_end(key)
                 return kept
         try:
             schema = parse(*key[:3], strict=strict)
@@ -46,10 +46,10 @@ class Parser:
             raise invalid_schema(error) from None
         except RecursionError:
             raise invalid_schema("it is nested too deeply") from None
-        with self._guard:
-            self._kept[key] = schema
-            if len(self._kept) > KEPT_MAX:
-                self._kept.popitem(last=False)
+        with self._lock:
+            self._cache[key] = schema
+            if len(self._cache) > KEPT_MAX:
+                self._cache.popitem(last=False)
         return schema
 
     def of(self, version: Version) -> Schema:

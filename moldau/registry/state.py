@@ -110,7 +110,7 @@ class State:
                 else:
                     self._settings[found] = fields
             case Kind.DELETE_SUBJECT:
-                self._delete_softly(found.name or "", fields.get("version"))
+                self._soft_delete(found.name or "", fields.get("version"))
             case Kind.CLEAR_SUBJECT if value is not None:
                 self._clear(found.name)
             case Kind.CONTEXT:
@@ -118,7 +118,7 @@ class State:
                 if value is not None:
                     self._contexts[found.name or ""] = None
             case Kind.NOOP:
-                self._replay_term(fields)
+                self._replay_leader_record(fields)
 
     def _remember(self, key: Key, data: bytes) -> None:
         self._keys[key] = (*(each for each in self._keys.get(key, ()) if each != data), data)
@@ -135,7 +135,7 @@ class State:
         self._remove(*version.place)
         self._put(version)
 
-    def _replay_term(self, fields: dict[str, Any]) -> None:
+    def _replay_leader_record(self, fields: dict[str, Any]) -> None:
         leader, largest = fields.get("leader"), fields.get("largestIds")
         if isinstance(leader, str):
             self.leader = leader
@@ -168,7 +168,7 @@ class State:
             if self._by_digest.get(known := (context, old.kind, old.digest)) == old.id:
                 del self._by_digest[known]
 
-    def _delete_softly(self, subject: str, until: Any) -> None:
+    def _soft_delete(self, subject: str, until: Any) -> None:
         for version in list(self._subjects.get(subject, {}).values()):
             if isinstance(until, int) and version.version <= until and not version.is_deleted:
                 self._put(replace(version, is_deleted=True, fields={**version.fields, "deleted": True}))
@@ -249,7 +249,7 @@ class State:
         """The explicit setting of a subject or a context, or (None) the global one."""
         return self._settings.get(Key(kind, scope))
 
-    def setting_in_force(self, kind: Kind, subject: str | None) -> dict[str, Any]:
+    def effective_setting(self, kind: Kind, subject: str | None) -> dict[str, Any]:
         """The effective setting: a subject inherits each field from its context, then from the global setting."""
         context = DEFAULT if subject is None else context_of(subject)
         above = None if context == DEFAULT else str(Subject(context, ""))
@@ -258,7 +258,7 @@ class State:
             found |= self.setting(kind, scope) or {}
         return found
 
-    def meant(self, subject: str) -> str:
+    def resolve_alias(self, subject: str) -> str:
         """The target of an alias; any other name is returned unchanged."""
         alias = (self.setting(Kind.CONFIG, subject) or {}).get("alias")
         return subjects.within(alias, subject) if isinstance(alias, str) and alias else subject
@@ -268,25 +268,25 @@ class State:
         found: dict[str, list[str]] = {}
         for key in sorted(key for key in list(self._settings) if key.kind is Kind.CONFIG and key.name):
             name = key.name or ""
-            if (subject := self.meant(name)) != name:
+            if (subject := self.resolve_alias(name)) != name:
                 found.setdefault(subject, []).append(name)
         return found
 
-    def settings_below(self, kind: Kind, context: str) -> list[str]:
+    def subjects_with_setting(self, kind: Kind, context: str) -> list[str]:
         """The subjects of a context that have a setting of their own."""
         names = [key.name for key in list(self._settings) if key.kind is kind and key.name]
         return sorted(name for name in names if subjects.parse(name).name and context_of(name) == context)
 
     def level(self, subject: str | None) -> str:
         """The effective compatibility level."""
-        return str(self.setting_in_force(Kind.CONFIG, subject).get("compatibilityLevel") or DEFAULT_LEVEL)
+        return str(self.effective_setting(Kind.CONFIG, subject).get("compatibilityLevel") or DEFAULT_LEVEL)
 
     def mode(self, subject: str | None) -> str:
         """The effective mode. A global READONLY_OVERRIDE overrides the subject's own."""
         for_all = str((self.setting(Kind.MODE, None) or {}).get("mode") or DEFAULT_MODE)
         if for_all == "READONLY_OVERRIDE":
             return for_all
-        return str(self.setting_in_force(Kind.MODE, subject).get("mode") or DEFAULT_MODE)
+        return str(self.effective_setting(Kind.MODE, subject).get("mode") or DEFAULT_MODE)
 
     def keys(self, key: Key) -> tuple[bytes, ...]:
         """All encodings of a key that occur in the topic; the last one is current."""

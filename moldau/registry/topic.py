@@ -129,7 +129,7 @@ class SchemasTopic:
             reader.seek(start)
             position = start[key]
             if position >= end:
-                self._show(view, position)
+                self._publish(view, position)
             while not self._stops.is_set():
                 for part in reader.read(MAX_WAIT_MS / 1000):
                     for record in part.records():
@@ -138,9 +138,9 @@ class SchemasTopic:
                 self._report(reader.problem)
                 position = max(position, reader.positions[key])  # skip transaction markers
                 if position >= end or self._view is view:
-                    self._show(view, position)
+                    self._publish(view, position)
 
-    def _show(self, view: View, position: int) -> None:
+    def _publish(self, view: View, position: int) -> None:
         with self._moved:
             self._view = view
             if position != self._position:

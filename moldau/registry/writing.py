@@ -60,7 +60,7 @@ class Writer:
                 self._producer.produce(self._topic, each.value, each.key, partition=0, on_delivery=delivered)
             self._commit()
         except KafkaException as error:
-            self._give_up(failures[0] if failures else error.args[0])
+            self._abort(failures[0] if failures else error.args[0])
         return max(offsets)
 
     def _commit(self) -> None:
@@ -74,7 +74,7 @@ class Writer:
                     raise
         self._producer.commit_transaction(self._timeout_s)
 
-    def _give_up(self, error: KafkaError) -> None:
+    def _abort(self, error: KafkaError) -> None:
         try:
             self._producer.abort_transaction(self._timeout_s)
         except KafkaException as other:

@@ -213,7 +213,7 @@ class Authorizer:
             return Explanation(True, None, f"{principal} is a super user")
         allowing: AclBinding | None = None
         found = False
-        for acl in self._about(resource, name):
+        for acl in self._acls_for(resource, name):
             found = True
             if acl.principal not in (principal, ANY_USER) or acl.host not in (host, ANY_HOST):
                 continue
@@ -230,7 +230,7 @@ class Authorizer:
             return Explanation(True, None, "the resource has no entries, and allow.everyone.if.no.acl.found is true")
         return Explanation(False, None, "the resource has no entries")
 
-    def allows_some(self, principal: str, host: str, operation: int, resource: int) -> bool:
+    def allows_any_resource(self, principal: str, host: str, operation: int, resource: int) -> bool:
         """Whether `principal` may do this on at least one resource of this type (Kafka's rules, KIP-679).
 
         Implied operations do not count here, as in Kafka.
@@ -271,7 +271,7 @@ class Authorizer:
             if self.allows(principal, host, operation, resource, name)
         )
 
-    def _about(self, resource: int, name: str) -> Iterator[AclBinding]:
+    def _acls_for(self, resource: int, name: str) -> Iterator[AclBinding]:
         """The ACLs that apply to a resource."""
         yield from self._literal.get((resource, name), ())
         if name != ANY_NAME:

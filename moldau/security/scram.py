@@ -141,7 +141,7 @@ class ScramExchange(Exchange):
     def _challenge(self, said: str, known: Known) -> bytes:
         self._known = known
         self.claimed = None if known.credential is None else known.user
-        self._used = known.credential or self._nobodys()
+        self._used = known.credential or self._fake_credential()
         salt = base64.b64encode(self._used.salt).decode()
         answer = f"r={self._nonce},s={salt},i={self._used.iterations}"
         self._said = f"{said},{answer}"
@@ -169,7 +169,7 @@ class ScramExchange(Exchange):
         self.user, self.expires_ms = self._known.user, self._known.expires_ms
         return b"v=" + base64.b64encode(hmac.digest(used.server_key, said, digest))
 
-    def _nobodys(self) -> Credential:
+    def _fake_credential(self) -> Credential:
         seed = hmac.digest(self._secret, f"{self._mechanism.sasl_name} {self._name}".encode(), self._mechanism.digest)
         like = self._known.like
         if like is None:

@@ -80,7 +80,7 @@ class Engine:
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
         return {**tables, **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()}}
 
-    def moving(self) -> list[Partition]:
+    def repartition_partitions(self) -> list[Partition]:
         """The assigned partitions of repartition topics."""
         return [place for place in list(self._tasks) if place[0] in self._merges or place[0] in self._joins]
 

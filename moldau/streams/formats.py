@@ -63,7 +63,7 @@ class ValueFormat:
             rows.append(value)
         return rows
 
-    def sort_out(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
+    def decode_valid(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
         """The values that can be decoded, and those that cannot."""
         rows, broken = [], []
         for value in self._each(values):

@@ -40,17 +40,17 @@ class Times:
         self._targets = targets
         self._groups = [group for group in groups if group.window is not None]
         self._write = write
-        self._told: object = None
-        self._told_ms = 0
+        self._sent: object = None
+        self._sent_ms = 0
 
-    def tell(self, progress: Progress, now_ms: int) -> None:
+    def broadcast(self, progress: Progress, now_ms: int) -> None:
         """Windows wait for a partition until it reports a time, or that it is idle."""
-        if not self._groups or (progress == Progress() and self._told is None):
+        if not self._groups or (progress == Progress() and self._sent is None):
             return
         closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
-        if closing == self._told and now_ms - self._told_ms < _AGAIN_MS:
+        if closing == self._sent and now_ms - self._sent_ms < _AGAIN_MS:
             return
-        self._told, self._told_ms = closing, now_ms
+        self._sent, self._sent_ms = closing, now_ms
         told = encode_time(*self._source, progress)
         for target in range(self._targets):
             self._write(self._topic, None, told, None, target)
@@ -77,7 +77,7 @@ class Parts:
             for key, value in self._format.encode(self._merged()):
                 self._write(self._topic, key, value)
             self._new = []
-        self._times.tell(progress, now_ms)
+        self._times.broadcast(progress, now_ms)
 
     def _merged(self) -> pl.DataFrame:
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
@@ -136,7 +136,7 @@ class Carried:
         return batch.having(frame.with_columns(pl.Series(KEY, keys, dtype=pl.Binary)))
 
     def commit(self, progress: Progress, now_ms: int) -> None:
-        self._times.tell(progress, now_ms)
+        self._times.broadcast(progress, now_ms)
 
 
 class TableCopy:
@@ -163,7 +163,7 @@ class TableCopy:
                     f"{self._plan.what.table.topic}-{self._source[0]}, offset {offset}: {error}"
                 ) from error
 
-    def read_to_the_end(self) -> None:
+    def mark_copied(self) -> None:
         """Tell every target partition that this source partition is fully copied, so that joins may start."""
         if not self._marked:
             self._marked = True

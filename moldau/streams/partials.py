@@ -65,7 +65,7 @@ class Aggregator:
         self.kinds = [*what.group.kinds.values(), Kind.INT, *(part.kind for part in self.parts)]
         self.columns = [*self.keys, *(part.name for part in self.parts)]
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
-        self.moving_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
+        self.repartition_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
         self._format = ValueFormat(what.of)
         sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]

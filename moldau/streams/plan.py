@@ -74,7 +74,7 @@ class Plan:
         return list(dict.fromkeys([*self.sources, *self.table_sources, *joins, *tables]))
 
     @property
-    def own_topics(self) -> list[str]:
+    def internal_topics(self) -> list[str]:
         """The internal topics."""
         own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
@@ -95,7 +95,7 @@ class Plan:
         for following in step.next:
             what = following.what
             if isinstance(what, Aggregation):
-                repartition = f"{self.app}-{what.name}-repartition" if what.group.moves else ""
+                repartition = f"{self.app}-{what.name}-repartition" if what.group.needs_repartition else ""
                 changelog = f"{self.app}-{what.name}-changelog"
                 self.tables[what.name] = TablePlan(root, following, what, source, repartition, changelog)
             elif isinstance(what, Join):

@@ -31,7 +31,7 @@ class Refusals:
     def __init__(self) -> None:
         self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
         self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by fingerprint and timestamp
-        self.news = 0
+        self.findings = 0
         self._last: KafkaError | None = None
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
@@ -39,7 +39,7 @@ class Refusals:
         if error is not None and error.code() in PERMANENT:
             self._last = error
             found = fingerprint(message.topic(), message.key(), message.value())
-            self.news += found not in self.suspects
+            self.findings += found not in self.suspects
             self.suspects[found] = error.str()
             if len(self.suspects) > _REMEMBERED_MAX:
                 self.suspects.popitem(last=False)
@@ -55,7 +55,7 @@ class Refusals:
 
     def reject(self, record: int, timestamp: int | None, error: KafkaError) -> None:
         """A record was rejected when it was sent alone."""
-        self.news += 1
+        self.findings += 1
         self.rejected[record, timestamp if error.code() == KafkaError.INVALID_TIMESTAMP else None] = error.str()
         if len(self.rejected) > _REMEMBERED_MAX:
             self.rejected.popitem(last=False)

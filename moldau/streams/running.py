@@ -46,7 +46,7 @@ def run(
             worker.options = replace(worker.options, application_server=reachable(listener.address))
         listener.start()
         logger.info("%s answers queries at http://%s/", plan.app, listener.address)
-    purging = Purging(worker.connection, worker.read_for_good, worker.options.purge_interval_ms)
+    purging = Purging(worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms)
     purging.start()
     try:
         with stopped_by_signals(stopping):

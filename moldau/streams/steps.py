@@ -27,7 +27,7 @@ class Runner:
 
     def __init__(self, write: Write, hand_over: Callable[[Step, Batch, Rejections], None]) -> None:
         self._write = write
-        self._hand_over = hand_over
+        self._forward = hand_over
         self._formats: dict[int, ValueFormat] = {}  # cached by the id of their source object
         self._conditions: dict[int, pl.Expr] = {}
 
@@ -45,7 +45,7 @@ class Runner:
             elif isinstance(what, Map):
                 self.run(following, _mapped(what, following.value, own, rejections), rejections, headers)
             elif isinstance(what, Aggregation | Join):
-                self._hand_over(following, own, rejections)
+                self._forward(following, own, rejections)
             elif isinstance(what, Sink):
                 self._send(what.topic, own, rejections, headers)
 

@@ -210,7 +210,7 @@ class PartsFormat:
             else:
                 _, window, *rest = self._row.decode(value)
             rows.append((*rest[:groups], window, *rest[groups:]))
-        return pl.DataFrame(rows, schema=self._aggregator.moving_schema, orient="row")
+        return pl.DataFrame(rows, schema=self._aggregator.repartition_schema, orient="row")
 
 
 def encode_time(partition: int, partitions: int, progress: Progress) -> bytes:

@@ -72,7 +72,7 @@ class StreamTime:
         quiet_ms = self._earlier_quiet_ms + self._quiet_ms
         return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
 
-    def see(self, timestamps: Times) -> Times:
+    def observe(self, timestamps: Times) -> Times:
         """Advance by a batch's timestamps. Returns the stream time at each record, or FUTURE."""
         self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
         running = np.maximum.accumulate(timestamps)

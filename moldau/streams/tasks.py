@@ -62,7 +62,7 @@ class Flow:
     def __init__(self, root: Step, write: Write, policy: Policy) -> None:
         self.root = root
         self.policy = policy
-        self._runner = Runner(write, self._hand_over)
+        self._runner = Runner(write, self._forward)
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._locate: Callable[[Any], tuple[Times, Times]]
 
@@ -79,7 +79,7 @@ class Flow:
             if not isinstance(target, Joining):
                 target.commit(progress, now_ms)
 
-    def _hand_over(self, step: Step, batch: Batch, rejections: Rejections) -> None:
+    def _forward(self, step: Step, batch: Batch, rejections: Rejections) -> None:
         target = self._targets[id(step)]
         if isinstance(target, Joining):
             self._runner.run(step, target.matched(batch, rejections), rejections)
@@ -189,7 +189,7 @@ class StreamReader:
             logger.warning("%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0])
         numbers = np.arange(len(keys), dtype=np.uint32)
         return pl.DataFrame(
-            {KEY: keys, TIME: timestamps, STREAM_TIME: self.time.see(timestamps), ROW: numbers, ORIGIN: numbers}
+            {KEY: keys, TIME: timestamps, STREAM_TIME: self.time.observe(timestamps), ROW: numbers, ORIGIN: numbers}
         )
 
 
@@ -219,7 +219,7 @@ class SourceTask:
             for stream in self._streams:
                 stream.time.wait(now_ms)
         for copy in self._copies:
-            copy.read_to_the_end()
+            copy.mark_copied()
 
     def commit(self, now_ms: int) -> None:
         for stream in self._streams:
@@ -302,7 +302,7 @@ class JoinTask:
         own = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
         frame = pl.DataFrame(own).with_columns(numbered(ORIGIN, len(keys)))
         if rows is None:
-            rows, broken = self._left.sort_out([each.value for each in carried])
+            rows, broken = self._left.decode_valid([each.value for each in carried])
             if not self._flow.policy.source.tolerant:
                 where = original(broken[0].index)
                 reason = f"the record of {topic}-{where.partition}, offset {where.offset} has another type"

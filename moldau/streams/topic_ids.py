@@ -17,7 +17,7 @@ class TopicIds:
 
     def __init__(self, plan: Plan, ids: Mapping[str, str]) -> None:
         self._ids = ids
-        self._shared = [*plan.own_topics, *plan.table_sources]
+        self._shared = [*plan.internal_topics, *plan.table_sources]
         self._texts = {topic: ",".join(f"{name}={id_}" for name, (_, id_) in self._of(topic).items()) for topic in ids}
 
     def _of(self, topic: str) -> dict[str, tuple[str, str]]:

@@ -45,7 +45,7 @@ def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
 
 def topic_ids(cluster: Cluster, plan: Plan) -> dict[str, str]:
     """The id of each topic that the program reads, after `prepare`."""
-    return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.own_topics}))}
+    return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.internal_topics}))}
 
 
 def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
@@ -71,7 +71,7 @@ def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) ->
 def reset(cluster: Cluster, plan: Plan) -> list[str]:
     """Delete the program's internal topics and consumer group. Returns the names of what was deleted."""
     deleted = []
-    for topic in plan.own_topics:
+    for topic in plan.internal_topics:
         if _exists(cluster, topic):
             cluster.delete_topic(topic)
             deleted.append(topic)

@@ -101,7 +101,7 @@ class Group:
     revise_bytes: int = REVISE_BYTES
 
     @property
-    def moves(self) -> bool:
+    def needs_repartition(self) -> bool:
         """Whether the input must be repartitioned."""
         return bool(self.by)
 

@@ -100,11 +100,15 @@ class Worker:
         """This process's group member id, or empty."""
         return "" if self._session is None else self._session.member
 
-    def read_for_good(self) -> dict[Partition, int]:
+    def purgeable_offsets(self) -> dict[Partition, int]:
         """The committed offsets in repartition topics. Records before them are never read again."""
         engine, session = self.engine, self._session
         committed = {} if session is None else session.committed
-        return {} if engine is None else {place: committed[place] for place in engine.moving() if place in committed}
+        return (
+            {}
+            if engine is None
+            else {place: committed[place] for place in engine.repartition_partitions() if place in committed}
+        )
 
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also outages."""
@@ -115,8 +119,8 @@ class Worker:
 
     def _run(self, identity: Identity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
-        while not self._stopping.asked:
-            news = self._refusals.news
+        while not self._stopping.is_requested:
+            news = self._refusals.findings
             try:
                 cluster = Cluster(self.connection)
                 partitions = prepare(cluster, self._plan)
@@ -143,7 +147,7 @@ class Worker:
                 session.run(engine, self._plan.inputs, backoff.succeeded)
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
-                if self._refusals.news > news:
+                if self._refusals.findings > news:
                     logger.info("the broker rejected a record; repeating the transaction to find it")
                     continue
                 if self._session is not None and self._session.written_topics:
@@ -220,7 +224,7 @@ class Session:
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._open: set[Partition] = set()
         self._waiting: dict[Partition, int] = {}  # start offsets of joins that wait for their table
-        self._is_ours = False  # the open partitions are owned; false during a rebalance
+        self._owns_partitions = False  # the open partitions are owned; false during a rebalance
         self._in_transaction = False
         self._fed = False
         self._is_lost = False
@@ -309,28 +313,28 @@ class Session:
                 self._producer.init_transactions(_ANSWER_S)
             self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
             due = busy_s = time.monotonic()
-            while not self._stopping.asked:
-                self._see_to_group()
+            while not self._stopping.is_requested:
+                self._poll_group()
                 if self._is_lost:
                     raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
                 if self._assigned is not None:
                     self._begin()
                 self._read()
-                if self._is_ours and time.monotonic() >= due:
+                if self._owns_partitions and time.monotonic() >= due:
                     is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
                     committed()
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s
                     busy_s = due if is_busy else busy_s
                     if self.once and due - busy_s > _STILL_S:
-                        self._stopping.ask()
-            if self._is_ours:
+                        self._stopping.request()
+            if self._owns_partitions:
                 self._commit()
             clean = True
         finally:
             self._end(clean=clean)
 
-    def _see_to_group(self) -> None:
+    def _poll_group(self) -> None:
         """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
         # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
         if self._identity.has_predecessor and self.member:
@@ -341,7 +345,7 @@ class Session:
             raise denied
 
     def _read(self) -> None:
-        if not self._open or not self._is_ours:
+        if not self._open or not self._owns_partitions:
             time.sleep(_READ_S)
             return
         ready = {place: position for place, position in self._waiting.items() if self._engine.ready(*place)}
@@ -449,12 +453,12 @@ class Session:
         consumer.pause(partitions)  # the bulk reader fetches them
         self._assigned = [(each.topic, each.partition) for each in partitions]
         # Now, not later: the next assignment may return a partition after another member has advanced it.
-        self._give_up(self._open.difference(self._assigned))
+        self._release(self._open.difference(self._assigned))
 
     def _revoke(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
-        if self._is_ours:
+        if self._owns_partitions:
             self._commit()
-            self._is_ours = False
+            self._owns_partitions = False
         consumer.unassign()
 
     def _lose(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
@@ -462,7 +466,7 @@ class Session:
         consumer.unassign()
         self._is_lost = True
 
-    def _give_up(self, gone: set[Partition]) -> None:
+    def _release(self, gone: set[Partition]) -> None:
         self._reader.forget(gone)
         if self._parts and self._parts[0][:2] in gone:
             self._rest = None
@@ -476,7 +480,7 @@ class Session:
         """Initialize newly assigned partitions. Retained ones continue: they were committed when they were revoked."""
         new, self._assigned = sorted(set(self._assigned or ()) - self._open), None
         if not new:
-            self._is_ours = True
+            self._owns_partitions = True
             return
         grown = {topic for topic, partition in new if partition >= self._engine.partitions[topic]}
         if grown:  # internal topics carry the partition count, and other tasks wait for that many sources
@@ -488,7 +492,7 @@ class Session:
         known = self._consumer.committed(asked, _ANSWER_S)
         times = {place: self._ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in new}
-        state = self._read_logs({log for each in logs.values() for log in each})
+        state = self._read_changelogs({log for each in logs.values() for log in each})
         if state is None:
             return
         first = self._reader.offsets(new, EARLIEST)
@@ -498,10 +502,10 @@ class Session:
             if self._engine.is_replayed(place[0]):
                 self._waiting[place] = state[place].end
             self._open.add(place)
-        self._is_ours = True
+        self._owns_partitions = True
         logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
 
-    def _read_logs(self, logs: set[Partition]) -> dict[Partition, Log] | None:
+    def _read_changelogs(self, logs: set[Partition]) -> dict[Partition, Log] | None:
         """Read changelog partitions to their end. Returns None if a rebalance or a stop interrupts."""
         if not logs:
             return {}
@@ -517,9 +521,9 @@ class Session:
             # Keep only the last record of a key: a source topic may hold years of changes.
             latest: dict[Partition, dict[bytes | None, bytes | None]] = {log: {} for log in logs}
             read = 0
-            while reader.keep_behind(ends):
+            while reader.forget_finished(ends):
                 self._consumer.poll(0)
-                if self._stopping.asked or self._assigned is not None or self._is_lost:
+                if self._stopping.is_requested or self._assigned is not None or self._is_lost:
                     return None
                 for part in reader.read(_READ_S):
                     records = [(record.key, record.value) for record in part.records()]
@@ -537,7 +541,7 @@ class Session:
                 self._producer.abort_transaction(_ANSWER_S if clean else 1.0)
         except KafkaException as error:
             logger.debug("the last transaction was not aborted: %s", error)
-        self._is_ours = False  # do not commit when closing revokes the partitions
+        self._owns_partitions = False  # do not commit when closing revokes the partitions
         self._consumer.close()
         with suppress(KafkaException):
             self._producer.poll(0)  # the reports of rejected records

@@ -333,17 +333,17 @@ class _Interceptor:
 
     def add(self, fault: Fault) -> None:
         self._faults.append(fault)
-        self._table.put_handler(self._key, self)
+        self._table.set_handler(self._key, self)
 
     def remove(self, fault: Fault) -> None:
         if fault in self._faults:
             self._faults.remove(fault)
         if not self._faults:
-            self._table.put_handler(self._key, self._handler)
+            self._table.set_handler(self._key, self._handler)
 
     def clear(self) -> None:
         self._faults.clear()
-        self._table.put_handler(self._key, self._handler)
+        self._table.set_handler(self._key, self._handler)
 
     def __call__(self, ctx: Any, request: Any, version: int) -> Any:
         asked = Asked(self._handler, ctx, request, version)

@@ -16,18 +16,18 @@ class Stopping:
     """Whether shutdown was requested. Shared by all threads."""
 
     def __init__(self) -> None:
-        self._asked = threading.Event()
+        self._requested = threading.Event()
 
-    def ask(self) -> None:
-        self._asked.set()
+    def request(self) -> None:
+        self._requested.set()
 
     @property
-    def asked(self) -> bool:
-        return self._asked.is_set()
+    def is_requested(self) -> bool:
+        return self._requested.is_set()
 
     def wait(self, seconds: float) -> bool:
         """Sleep until the time is over or shutdown is requested. Returns whether it was requested."""
-        return self._asked.wait(seconds)
+        return self._requested.wait(seconds)
 
 
 @contextmanager
@@ -35,9 +35,9 @@ def stopped_by_signals(stopping: Stopping) -> Iterator[None]:
     """Within this block, SIGTERM and SIGINT request shutdown. Main thread only."""
 
     def ask(number: int, _frame: FrameType | None) -> None:
-        if stopping.asked and number == signal.SIGINT:
+        if stopping.is_requested and number == signal.SIGINT:
             raise KeyboardInterrupt
-        stopping.ask()
+        stopping.request()
 
     before = {number: signal.signal(number, ask) for number in (signal.SIGINT, signal.SIGTERM)}
     try:

@@ -101,7 +101,7 @@ def test_work_that_does_not_come_to_an_end_is_ended(begin: str, capfd: pytest.Ca
         ended.set()
 
     with Ending(grace_s=0, end=end) as ending:
-        ending.last_word = lambda: "something is left over"
+        ending.exit_message = lambda: "something is left over"
         if begin == "signal":
             os.kill(os.getpid(), signal.SIGINT)
         else:

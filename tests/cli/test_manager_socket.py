@@ -17,7 +17,7 @@ def test_messages_in_their_order(system: str, monkeypatch: pytest.MonkeyPatch) -
         child = Notifier(manager.address)
         child.send(READY, "STATUS=serving a=b")
         child.send("ERRNO=11")
-        assert manager.heard(20.0) == {"READY": "1", "STATUS": "serving a=b"}
-        assert manager.heard(0.0) == {"ERRNO": "11"}
-        assert manager.heard(0.0) == {}
+        assert manager.receive(20.0) == {"READY": "1", "STATUS": "serving a=b"}
+        assert manager.receive(0.0) == {"ERRNO": "11"}
+        assert manager.receive(0.0) == {}
         child.close()

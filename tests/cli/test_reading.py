@@ -32,7 +32,7 @@ def read(connection: FakeConnection, **given: Any) -> list[bytes | None]:
         reader.keep = keep
         for batch in reader.batches():
             values += [message.value() for message in batch]
-            reader.done()
+            reader.store_offsets()
     assert connection.consumers[0].closed
     return values
 
@@ -139,7 +139,7 @@ def test_partitions_that_went_while_a_batch_was_written_are_their_next_owners() 
     with Reader(connection, ["topic"], start="start", stop=True, count=None, group="g", partitions=()) as reader:
         assert len(next(reader.batches())) == 2
         connection.consumers[0].assign([])
-        reader.done()
+        reader.store_offsets()
     assert connection.consumers[0].stored == []
 
 

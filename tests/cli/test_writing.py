@@ -201,10 +201,10 @@ def test_a_refused_record_is_an_error() -> None:
 def test_what_is_left_behind_is_said(capsys: pytest.CaptureFixture[str]) -> None:
     made = connection()
     writer = Writer(made, "topic", Shape())
-    writer.leave(1.0)
+    writer.flush_after_error(1.0)
     assert capsys.readouterr().err == ""
     made.producers[0].stuck = 3
-    writer.leave(1.0)
+    writer.flush_after_error(1.0)
     assert "3 records were not acknowledged" in capsys.readouterr().err
 
 

@@ -133,7 +133,7 @@ def test_nobody_there() -> None:
 def test_a_deadline_that_has_passed_on_uvloop(tmp_path: Path) -> None:
     async def case(port: int) -> None:
         link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
-        link._set_watch(0)  # for this uvloop gives a Handle, not a TimerHandle
+        link._set_timer(0)  # for this uvloop gives a Handle, not a TimerHandle
         assert (await link.ask(MetadataRequest([]), MetadataResponse)).brokers
         link.close()
 

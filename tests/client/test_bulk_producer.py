@@ -45,7 +45,7 @@ def read(connection: Connection, topic: str) -> dict[int, list[tuple[bytes | Non
         ends = reader.offsets(places, LATEST)
         reader.seek(dict.fromkeys(places, 0))
         found: dict[int, list[tuple[bytes | None, bytes | None]]] = {partition: [] for _, partition in places}
-        while reader.keep_behind(ends):
+        while reader.forget_finished(ends):
             for part in reader.read(1.0):
                 found[part.partition] += [(record.key, record.value) for record in part.records()]
         return found

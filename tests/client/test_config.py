@@ -179,7 +179,9 @@ def test_one_refused_login_is_enough(tmp_path: Path) -> None:
 
 def refusal(connection: Connection) -> str:
     """What it says, with more patience each time: on a busy machine it may hear nothing at first."""
-    return next((str(why) for patience_s in (1.0, 5.0, 20.0) if (why := connection.refusal(patience_s))), "")
+    return next(
+        (str(why) for patience_s in (1.0, 5.0, 20.0) if (why := connection.first_connection_error(patience_s))), ""
+    )
 
 
 def test_why_a_server_that_listens_lets_nobody_in(tmp_path: Path) -> None:
@@ -190,7 +192,7 @@ def test_why_a_server_that_listens_lets_nobody_in(tmp_path: Path) -> None:
         sasl = Connection.build(address, "", "", {**login, "sasl.password": "b"})
         assert "SSL" in refusal(tls)
         assert "SASL PLAIN" in refusal(sasl)
-        assert Connection.build(address, "").refusal() is None
+        assert Connection.build(address, "").first_connection_error() is None
 
 
 def test_an_advertised_address_that_cannot_be_reached(tmp_path: Path) -> None:

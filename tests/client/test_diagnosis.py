@@ -47,7 +47,9 @@ def test_nobody_listens() -> None:
 
 
 def test_something_that_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Connection, "refusal", None)  # not to be called: it would only wait as long again
+    monkeypatch.setattr(
+        Connection, "first_connection_error", None
+    )  # not to be called: it would only wait as long again
     with socket.create_server(("127.0.0.1", 0)) as silent:
         connection = Connection.build(f"127.0.0.1:{silent.getsockname()[1]}", "", timeout_s=0.2)
         found = find_cause(connection)

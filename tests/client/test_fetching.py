@@ -195,7 +195,7 @@ def test_reading_up_to_where_the_log_ended(broker: InProcess) -> None:
         ends = reader.offsets(keys, LATEST)
         reader.seek(dict.fromkeys(keys, 0))
         found = 0
-        while reader.keep_behind(ends):
+        while reader.forget_finished(ends):
             found += sum(len(list(part.records())) for part in reader.read(0.5))
         assert found == 41
         assert dict(reader.positions) == {}

@@ -94,7 +94,7 @@ def test_nothing_begins_anew_after_a_stop(rig: Rig, lives: list[str], monkeypatc
 
     def fails(*_given: Any) -> None:
         begun.set()
-        until(lambda: task.stopping.asked)
+        until(lambda: task.stopping.is_requested)
         raise Unreachable("planted")
 
     with monkeypatch.context() as planted:

@@ -133,8 +133,8 @@ def test_a_login_that_the_broker_takes_back(closed: InProcess) -> None:
         def refused(_: object) -> None:
             raise KafkaError(58, "no more")  # type: ignore[arg-type]
 
-        login.survey = refused  # type: ignore[method-assign,assignment]
-        login.survey = lambda *_: refused(None)  # type: ignore[method-assign,assignment]
+        login.cached_with_brokers = refused  # type: ignore[method-assign,assignment]
+        login.cached_with_brokers = lambda *_: refused(None)  # type: ignore[method-assign,assignment]
         assert "Log in to here" in web.get("/topics").text
         assert login.ended.is_set()
 

@@ -23,7 +23,7 @@ GUARD = Guard(nothing, "console.example:8443")
     ],
 )
 def test_our_own_pages_may_ask(headers: dict[str, str]) -> None:
-    assert GUARD.refusal("POST", headers) == ""
+    assert GUARD.rejection_reason("POST", headers) == ""
 
 
 @pytest.mark.parametrize(
@@ -38,4 +38,4 @@ def test_our_own_pages_may_ask(headers: dict[str, str]) -> None:
     ],
 )
 def test_others_may_not(headers: dict[str, str]) -> None:
-    assert GUARD.refusal("POST", headers) != ""
+    assert GUARD.rejection_reason("POST", headers) != ""

@@ -57,10 +57,10 @@ def test_a_login_changes_the_sessions_secrets() -> None:
 def test_users_share_nothing() -> None:
     kept = sessions(Clock())
     alice, bob = (kept.log_in(kept.begin(), TARGET, TARGET.with_token(name), name) for name in ("alice", "bob"))
-    assert alice.snapshot("who", lambda connection: connection.settings["sasl.password"]).value == "alice"
-    assert bob.snapshot("who", lambda connection: connection.settings["sasl.password"]).value == "bob"
+    assert alice.cached("who", lambda connection: connection.settings["sasl.password"]).value == "alice"
+    assert bob.cached("who", lambda connection: connection.settings["sasl.password"]).value == "bob"
     assert alice.store is not bob.store
-    assert kept.nobody(TARGET) is kept.nobody(TARGET)
+    assert kept.anonymous_login(TARGET) is kept.anonymous_login(TARGET)
 
 
 def test_browsers_without_cookies_do_not_push_out_users() -> None:
@@ -75,7 +75,7 @@ def test_browsers_without_cookies_do_not_push_out_users() -> None:
 
 
 def test_streams_are_bounded() -> None:
-    login = sessions(Clock()).nobody(TARGET)
+    login = sessions(Clock()).anonymous_login(TARGET)
     held = [login.stream() for _ in range(STREAMS_MAX)]
     assert all(each.__enter__() for each in held)
     with login.stream() as room:
@@ -88,7 +88,7 @@ def test_streams_are_bounded() -> None:
 def test_connections_are_used_again(broker: InProcess) -> None:
     target = Target("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
     kept = sessions(Clock())
-    login = kept.nobody(target)
+    login = kept.anonymous_login(target)
     with login.brokers() as first:
         first.any.versions()
     with login.brokers() as second:

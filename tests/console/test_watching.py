@@ -21,13 +21,13 @@ def test_looks_give_rates_lag_and_disks(broker: InProcess) -> None:
     watch = Watch(lambda: now[0])
     with Brokers(Connection.build(address, "")) as brokers:
         commit(brokers, "watchers", {("watched", 0): 0})
-        watch.look(brokers)
+        watch.poll(brokers)
         producer = Producer({"bootstrap.servers": address})
         for _ in range(50):
             producer.produce("watched", b"x", partition=0)
         producer.flush()
         now[0] += 10
-        seen = watch.look(brokers)
+        seen = watch.poll(brokers)
     assert {rate.name: rate.per_s for rate in seen.rates}["watched"] == 5.0
     assert seen.groups["watchers"].records == 50
     assert [records for _, records, _ in watch.groups.of("watchers").points()][-1] == 50

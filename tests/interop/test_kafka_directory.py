@@ -193,13 +193,13 @@ class Pair:
         self.kafka = ApacheKafka(path, dirs)
         self.moldau = MoldauBroker(path, dirs, port=self.kafka.port)
         self.end = end
-        self.gates = {broker: add_sasl(broker) for broker in (self.kafka, self.moldau)}
+        self.validation_queues = {broker: add_sasl(broker) for broker in (self.kafka, self.moldau)}
         self.guests: list[tuple[str, Token]] = []
         self.wanderer = Wanderer()
 
     def invite(self, broker: BrokerProcess) -> None:
         """One more user with a SCRAM password, a right, and a delegation token that speaks for him."""
-        gate, name = self.gates[broker], f"of {broker.name}"
+        gate, name = self.validation_queues[broker], f"of {broker.name}"
         connection = Connection(gate.bootstrap, gate.librdkafka())
         users.set_password(connection, name, "pencil", [SHA256])
         right = Resource.TOPIC, SEEN, Pattern.LITERAL, f"User:{name}", ANY_HOST, Operation.DESCRIBE, Permission.ALLOW
@@ -208,7 +208,7 @@ class Pair:
 
     def let_in(self, broker: BrokerProcess) -> None:
         """Everybody who was invited so far, by whichever broker, gets in by password and by token, with his right."""
-        gate = self.gates[broker]
+        gate = self.validation_queues[broker]
         for name, token in self.guests:
             with Wire(gate.host, gate.port) as by_name, Wire(gate.host, gate.port) as by_id:
                 assert by_scram(by_name, name, "pencil").error_code == 0

@@ -242,7 +242,7 @@ def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp
         RegistryClient(two.url, timeout_s=30.0) as second,
     ):
         second.register("first", '"int"')
-        leader, survivor = (one, second) if first.ask("GET", "/health")["leads"] else (two, first)
+        leader, survivor = (one, second) if first.request("GET", "/health")["leads"] else (two, first)
         writers = [threading.Thread(target=write, args=each) for each in ((one, "a"), (two, "b"))]
         for each in writers:
             each.start()
@@ -254,7 +254,7 @@ def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp
         stops.set()
         for each in writers:
             each.join()
-        ids = {each["subject"]: each["id"] for each in survivor.ask("GET", "/schemas")}
+        ids = {each["subject"]: each["id"] for each in survivor.request("GET", "/schemas")}
     assert acknowledged.items() <= ids.items()
     assert len(set(ids.values())) == len(ids), "no id was given to two schemas"
 

@@ -202,8 +202,8 @@ def test_tokens(tmp_path: Path) -> None:
 def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> None:
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "all", "on", "topic", "prefixed", "red."]))
     api = Api(MemoryTopic(), access=BrokerAccess(guarded))
-    ask = partial(api.ask, Authorization=basic("bob", "b"))
-    admin = partial(api.ask, Authorization=basic("alice", "secret"))
+    ask = partial(api.request, Authorization=basic("bob", "b"))
+    admin = partial(api.request, Authorization=basic("alice", "secret"))
     try:
         for subject in ("blue.x", ":.blue:blue.x", ":.red:red.x"):
             assert admin("POST", f"/subjects/{subject}/versions", {"schema": '"int"'})[0] == 200
@@ -255,14 +255,14 @@ def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connecti
 
         own_id = admin.register("green.own", own, "AVRO", public)
         for path in ("/subjects/green.own/versions/1", f"/schemas/ids/{own_id}", "/subjects/blue.public/versions/1"):
-            assert bob.ask("GET", path)
-            assert "may not read" in denial(bob.ask, "GET", path, None, {"format": "resolved"})
-            assert "salary" in str(admin.ask("GET", path, None, {"format": "resolved"}))
+            assert bob.request("GET", path)
+            assert "may not read" in denial(bob.request, "GET", path, None, {"format": "resolved"})
+            assert "salary" in str(admin.request("GET", path, None, {"format": "resolved"}))
 
         other = record("Own", json.loads(record("Public", json.loads(record("Salary", "string")))))
         check = ("POST", "/compatibility/subjects/green.own/versions/1", {"schema": other}, {"verbose": "true"})
-        assert "TYPE_MISMATCH" in str(admin.ask(*check))
-        assert bob.ask(*check) == {"is_compatible": False, "messages": [HIDDEN_REASONS]}
+        assert "TYPE_MISMATCH" in str(admin.request(*check))
+        assert bob.request(*check) == {"is_compatible": False, "messages": [HIDDEN_REASONS]}
         assert HIDDEN_REASONS in denial(bob.register, "green.own", other)
 
         bob.register("green.base", record("Base", "int"))
@@ -272,10 +272,10 @@ def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connecti
         assert bob.referenced_by("green.base", 1) == [green_id]
         assert admin.referenced_by("green.base", 1) == [green_id, blue_id]
         assert f"schemas {green_id} and by schemas that you may not" in denial(
-            bob.ask, "DELETE", "/subjects/green.base"
+            bob.request, "DELETE", "/subjects/green.base"
         )
 
-        admin.ask("PUT", "/config/green.alias", {"alias": "blue.secret"})
+        admin.request("PUT", "/config/green.alias", {"alias": "blue.secret"})
         assert "You may not use subject 'green.alias'" in denial(bob.version, "green.alias")
         assert "blue" not in denial(bob.register, "green.alias", '"int"')
 
@@ -288,4 +288,4 @@ def test_a_registry_that_may_only_read_serves_reads(guarded: Connection, caplog:
         assert "`moldau acl create allow User:bob write on topic copied`" in caplog.text
         registry.start()
         with RegistryClient(registry.url, user="alice", password="secret") as client:
-            assert client.ask("GET", "/subjects") == []
+            assert client.request("GET", "/subjects") == []

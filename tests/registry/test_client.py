@@ -106,7 +106,7 @@ def test_refusals_carry_the_registrys_code(client: RegistryClient) -> None:
 
 def test_what_is_no_registry(client: RegistryClient) -> None:
     with pytest.raises(RegistryUnreachable, match="is not a schema registry"):
-        client.ask("GET", "/contexts")
+        client.request("GET", "/contexts")
     with refusing_port() as port, pytest.raises(RegistryUnreachable, match=f" at http://127.0.0.1:{port}: Conn"):
         RegistryClient(f"127.0.0.1:{port}").subjects()
 

@@ -54,7 +54,7 @@ def test_what_a_subject_leaves_open_is_that_of_all(topic: MemoryTopic) -> None:
     answer = done(topic, configuring.set_level(topic.state, "s", {"normalize": False}))
     assert answer == {"normalize": False}
     assert topic.state.level("s") == "FULL"
-    assert topic.state.setting_in_force(Kind.CONFIG, "s")["normalize"] is False
+    assert topic.state.effective_setting(Kind.CONFIG, "s")["normalize"] is False
 
 
 def test_null_takes_a_setting_away(topic: MemoryTopic) -> None:

@@ -17,13 +17,13 @@ from tests.support.registries import joined_as
 
 def test_only_members_of_their_kind_count(connection: Connection) -> None:
     group = ConfluentGroup(connection, "theirs")
-    assert not group.is_at_work()
+    assert not group.is_active()
     with joined_as(connection, "theirs", "consumer"):
-        assert not group.is_at_work()
+        assert not group.is_active()
     real = ConfluentGroup(connection, "really-theirs")
     with joined_as(connection, "really-theirs", "sr"):
-        assert real.is_at_work()
-    assert not real.is_at_work()
+        assert real.is_active()
+    assert not real.is_active()
     group.close()
     real.close()
 
@@ -40,18 +40,18 @@ def test_a_coordinator_that_is_not_ready_is_asked_again(monkeypatch: pytest.Monk
     monkeypatch.setattr(ConfluentGroup, "_has_members", answer)
     monkeypatch.setattr(others, "RETRY_S", 0.0)
     group = ConfluentGroup(Connection("nowhere", {}))
-    assert group.is_at_work()
+    assert group.is_active()
     answers.append(KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED))
     with pytest.raises(KafkaError):
-        group.is_at_work()
+        group.is_active()
 
 
 def test_a_connection_that_the_broker_closed_is_opened_again(connection: Connection) -> None:
     group = ConfluentGroup(connection, "theirs")
-    assert not group.is_at_work()
+    assert not group.is_active()
     assert group._brokers is not None
     group._brokers.__exit__(None, None, None)
-    assert not group.is_at_work()
+    assert not group.is_active()
     group.close()
     with refusing_port() as port, pytest.raises(Unreachable, match="refused"):
-        ConfluentGroup(Connection(f"127.0.0.1:{port}", {}, timeout_s=0.5)).is_at_work()
+        ConfluentGroup(Connection(f"127.0.0.1:{port}", {}, timeout_s=0.5)).is_active()

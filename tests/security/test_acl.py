@@ -71,7 +71,7 @@ def test_who_may_with_one_resource_may_with_some(
     authorizer = Authorizer(acls)
     may = [acl.name for acl in acls if authorizer.allows(principal, host, operation, resource, acl.name + "z")]
     if may and operation not in IMPLIED:
-        assert authorizer.allows_some(principal, host, operation, resource)
+        assert authorizer.allows_any_resource(principal, host, operation, resource)
 
 
 def entry(name: str, pattern: Pattern, permission: Permission, operation: Operation = Operation.WRITE) -> AclBinding:
@@ -79,7 +79,7 @@ def entry(name: str, pattern: Pattern, permission: Permission, operation: Operat
 
 
 def some(*acls: AclBinding) -> bool:
-    return Authorizer(acls).allows_some("User:alice", "h", Operation.WRITE, Resource.TOPIC)
+    return Authorizer(acls).allows_any_resource("User:alice", "h", Operation.WRITE, Resource.TOPIC)
 
 
 def test_some_resource() -> None:
@@ -118,7 +118,7 @@ def test_a_question_without_a_name_is_not_the_one_about_some_resource() -> None:
         authorizer = Authorizer([allow])
         asks = {
             "named": lambda one=authorizer: one.allows("User:alice", "h", Operation.WRITE, Resource.TOPIC, ""),
-            "some": lambda one=authorizer: one.allows_some("User:alice", "h", Operation.WRITE, Resource.TOPIC),
+            "some": lambda one=authorizer: one.allows_any_resource("User:alice", "h", Operation.WRITE, Resource.TOPIC),
         }
         asks[first]()
         assert {kind: ask() for kind, ask in asks.items()} == {"named": False, "some": True}

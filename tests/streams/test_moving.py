@@ -26,7 +26,7 @@ def test_times_are_told_where_they_close_a_window() -> None:
 
     times = Times("moved", (0, 1), 2, [SECONDS], write)
     for time, now_ms in ((1400, 0), (1499, 1), (1500, 2), (2499, 3), (2499, 20_000)):
-        times.tell(Progress(time, time), now_ms)
+        times.broadcast(Progress(time, time), now_ms)
     assert told == [(0, 1400), (1, 1400), (0, 1500), (1, 1500), (0, 2499), (1, 2499)]
 
 
@@ -40,8 +40,8 @@ def test_a_table_is_copied_and_its_end_marked_once() -> None:
     plan = JoinPlan(None, None, None, "", "", "table", copied=True)  # type: ignore[arg-type]  # the topic is all that it needs
     copy = TableCopy(plan, (1, 3), 2, write, lambda reason, number: dropped.append(reason))
     copy.feed(from_lists([b"ann", None, b"bob"], [b"1", b"2", None], [0, 0, 0], [0, 1, 2]))
-    copy.read_to_the_end()
-    copy.read_to_the_end()
+    copy.mark_copied()
+    copy.mark_copied()
     marks = [(b"\0moldau.read:1", b"3", target) for target in range(2)]
     assert written == [(b"ann", b"1", -1), (b"bob", None, -1), *marks]
     assert dropped == ["null-key"]

@@ -37,7 +37,7 @@ def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) ->
         with BulkReader(connection) as reader:
             ends = reader.offsets([(topic, 0) for topic in found], LATEST)
             reader.seek(dict.fromkeys(ends, 0))
-            while reader.keep_behind(ends):
+            while reader.forget_finished(ends):
                 for part in reader.read(0.1):
                     found[part.topic] += part.records()
         return found

@@ -12,24 +12,24 @@ SOURCE = Source("in", None, "stop", ahead_ms=100)
 
 def test_it_never_goes_back() -> None:
     time = StreamTime(SOURCE, Clock(), "5")
-    assert time.see(np.array([3, 9, 7])).tolist() == [5, 9, 9]
-    assert time.see(np.array([1])).tolist() == [9]
+    assert time.observe(np.array([3, 9, 7])).tolist() == [5, 9, 9]
+    assert time.observe(np.array([1])).tolist() == [9]
 
 
 def test_no_record_moves_it_beyond_the_clock() -> None:
     time = StreamTime(SOURCE, Clock(now_ms=50))
-    assert time.see(np.array([151, 10, 150, 20])).tolist() == [FUTURE, 10, 50, 50]
+    assert time.observe(np.array([151, 10, 150, 20])).tolist() == [FUTURE, 10, 50, 50]
 
 
 def test_the_clock_closes_windows_but_shows_nothing() -> None:
     time = StreamTime(SOURCE, Clock())
-    time.see(np.array([100]))
+    time.observe(np.array([100]))
     time.wait(9000)
     time.wait(13_999)
     assert time.progress() == Progress(100, 100)
     time.wait(14_000)
     assert time.progress() == Progress(100, 5100, idle=True)
-    time.see(np.array([110]))
+    time.observe(np.array([110]))
     assert time.progress() == Progress(110, 110)
 
 

@@ -76,7 +76,7 @@ def working(connection: Connection, build: Callable[[], App] = program) -> Itera
     try:
         yield
     finally:
-        stopping.ask()
+        stopping.request()
         thread.join(60)
     assert failures == []
 

@@ -73,7 +73,7 @@ class World:
         del self.log[self.high :]
         self.generation += 1
         if self.wrong != "index not rolled back":
-            self.index.take_back(self.high)
+            self.index.roll_back(self.high)
 
     def lost(self) -> bool:
         """Whether an answer never comes."""
@@ -136,9 +136,9 @@ def _leader_decides(world: World, version: int, id: str) -> int | None:
         verdict: Refusal | int | None = None
     elif world.wrong == "check at the high watermark":
         at = len(world.versions(world.high))
-        verdict = None if version == at + 1 else world.index.judge([Claim(KEY, 0, b"")])
+        verdict = None if version == at + 1 else world.index.check_claims([Claim(KEY, 0, b"")])
     else:
-        verdict = world.index.judge(claims)
+        verdict = world.index.check_claims(claims)
     if isinstance(verdict, Refusal):
         return None
     if verdict is not None:

@@ -191,7 +191,7 @@ class Blind(VersionIndex):
 
     __slots__ = ()
 
-    def judge(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
+    def check_claims(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
         return None
 
 
@@ -200,7 +200,7 @@ class NotTakenBack(VersionIndex):
 
     __slots__ = ()
 
-    def take_back(self, end_offset: int) -> None:
+    def roll_back(self, end_offset: int) -> None:
         """Nothing."""
 
 
@@ -227,10 +227,10 @@ class OpenTransactionsDoNotHold(VersionIndex):
 
     __slots__ = ()
 
-    def judge(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
+    def check_claims(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
         holders, self._holders = self._holders, {}
         try:
-            return super().judge(claims, producer_id)
+            return super().check_claims(claims, producer_id)
         finally:
             self._holders = holders
 

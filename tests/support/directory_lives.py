@@ -238,7 +238,7 @@ class Lives(partition_simulation.Simulation):
     def _shorten(self) -> None:
         life = self._one()
         log, least = life.log, max(life.log.start_offset, life.committed)
-        if log.in_flight is None and not log.gathered and least < life.end:
+        if log.in_flight is None and not log.buffered_bytes and least < life.end:
             log.truncate_to(self.dice.randrange(least, life.end))
             life.sent = [each for each in life.sent if each.last < log.end_offset]
 
@@ -249,7 +249,7 @@ class Lives(partition_simulation.Simulation):
 
     def _change_place(self) -> None:
         topic = self.dice.choice(list(self.partitions))
-        home = self.directories.home(topic, 0)
+        home = self.directories.directory_of(topic, 0)
         assert home is not None
         self.moves.begin(self.partitions[topic].log, home, self.dice.choice(self.directories.all))
 
@@ -272,7 +272,7 @@ class Lives(partition_simulation.Simulation):
         with self._locks():
             self._open()
         ids = {topic: life.id for topic, life in self.partitions.items()}
-        self.directories.set_strays_aside(lambda log: ids.get(log.topic) == log.topic_id)
+        self.directories.rename_strays(lambda log: ids.get(log.topic) == log.topic_id)
         for topic, life in list(self.partitions.items()):
             before, log = life.log, self.directories.get(topic, 0)
             kept = before.synced_offset if before.durable else 0
@@ -287,7 +287,7 @@ class Lives(partition_simulation.Simulation):
             life.log = log
             life.sent = [each for each in life.sent if each.last < log.end_offset]
             life.committed = log.replicated_offset = min(life.committed, log.end_offset)
-        self.directories.go_on_moving()
+        self.directories.resume_moves()
 
     # What must be true.
 

@@ -107,12 +107,12 @@ class Simulation:
         for directory in made:
             directory.open()
         self.directories = LogDirectories(made)
-        self.directories.check_doubles()
+        self.directories.check_duplicates()
         self._process = SteppedProcess(among, self.disk)
         self.cleaner = LogCleaner(
             self, self.clock, lambda: CleanerConfig(backoff_ms=100), lambda: self.directories.online
         )
-        self.moves = Moves(among.worker(), self.clock, lambda: 1 << 62, self.cleaner.cleans)
+        self.moves = Moves(among.worker(), self.clock, lambda: 1 << 62, self.cleaner.is_cleaning)
         self.directories.moves = self.moves
 
     def _unique(self, size: int) -> bytes:
@@ -212,7 +212,7 @@ class Simulation:
 
     def _cut(self) -> None:
         life = self._any(passing=True)
-        if life is None or life.log.in_flight is not None or life.log.gathered or life.end == life.start:
+        if life is None or life.log.in_flight is not None or life.log.buffered_bytes or life.end == life.start:
             return
         log = life.log
         log.truncate_to(self.dice.randrange(life.start, life.end))
@@ -231,7 +231,7 @@ class Simulation:
 
     def _move(self) -> None:
         topic = self.dice.choice(list(self.lives))
-        home = self.directories.home(topic, 0)
+        home = self.directories.directory_of(topic, 0)
         assert home is not None
         self.moves.begin(self.lives[topic].log, home, self.dice.choice(self.directories.all))
 
@@ -291,9 +291,7 @@ class Simulation:
             self.disk.kill()
         with self._locks():
             self._open()
-        self.directories.set_strays_aside(
-            lambda log: log.topic in self.lives and self.lives[log.topic].id == log.topic_id
-        )
+        self.directories.rename_strays(lambda log: log.topic in self.lives and self.lives[log.topic].id == log.topic_id)
         for topic, life in self.lives.items():
             log = self.directories.get(topic, 0)
             if log is None:

@@ -293,7 +293,7 @@ class Node:
         """The process ended: what was not written is gone; with the power, what was not synced."""
         self.log = self.log.after_crash(self, power=power)
 
-    def refuse_appends(self, refusal: Refusal | None) -> None:
+    def reject_appends(self, refusal: Refusal | None) -> None:
         self.log.refusal = refusal
 
     def replace_disk(self) -> None:
@@ -412,9 +412,9 @@ class RealDisk(Node):
             self.files.kill()
         self.directory = None
 
-    def refuse_appends(self, refusal: Refusal | None) -> None:
+    def reject_appends(self, refusal: Refusal | None) -> None:
         if self.directory is not None:
-            self.directory.logs[METADATA_TOPIC, 0].refuse_appends(refusal)
+            self.directory.logs[METADATA_TOPIC, 0].reject_appends(refusal)
 
 
 NEWEST = {
@@ -570,7 +570,7 @@ class World:
         """Everything works again: the nodes must come to one state, which has all that was ever committed."""
         self.heal()
         for node in self.nodes.values():
-            node.refuse_appends(None)
+            node.reject_appends(None)
         self.drops = self.doubles = self.disk_errors = 0.0
         for node in self.nodes.values():
             if not node.up:
@@ -629,5 +629,5 @@ def _disturb(world: World, action: float) -> None:
     elif action < 0.9:
         world.replace_disk(node)
     elif action < 0.93 and node.up:
-        node.refuse_appends(FULL)
-        world.at(world.now_ms + random.choice((10, 3000)), partial(node.refuse_appends, None))
+        node.reject_appends(FULL)
+        world.at(world.now_ms + random.choice((10, 3000)), partial(node.reject_appends, None))

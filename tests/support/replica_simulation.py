@@ -265,7 +265,7 @@ class Sender:
         self._waiting = False
         self.sent = 0
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """The topic is another one, which knows nobody."""
         self._batch, self._waiting = None, False
         self._producer = self._producer._replace(sequence=0)
@@ -393,7 +393,7 @@ class Controller:
                 self._world.dice.choice(live), 0, 0, replicas, tuple(live), (bytes(15) + b"\x01",) * 3
             )
             self.publish()
-            self._world.begin_anew()
+            self._world.reset()
 
     def reassign(self, replicas: tuple[int, ...]) -> None:
         """Other brokers get the partition, as far as that leaves somebody in sync."""
@@ -593,12 +593,12 @@ class Simulation:
 
         self.produce(leader, batch, answered)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Everything that was true of the topic belongs to one that is gone."""
         self.acknowledged, self.watermarks, self.committed = {}, {}, {}
         self._checked = 0
         for sender in self.senders:
-            sender.begin_anew()
+            sender.reset()
 
     def produce(self, leader: Node, batch: bytes, then: Callable[[ErrorCode, int], None]) -> None:
         """Send a batch with acks=all; `then` hears the error and the offset."""

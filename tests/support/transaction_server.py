@@ -58,7 +58,7 @@ class Server:
         writer = MarkerWriter(self.replicas, self.groups, clock, lambda: image)
         ids = ProducerIds(self._allocate)
         self.transactions = TransactionCoordinator(TransactionConfig(), clock, self._soon, ids.next, writer.write)
-        self.replicas.on_led = self._led
+        self.replicas.on_became_leader = self._led
         self.groups.on_image(image, EMPTY)
         self.transactions.on_image(image)
         self.replicas.apply(image, None)

@@ -56,7 +56,7 @@ class TwoDirectories:
         for directory in made:
             directory.open()
         self.directories = LogDirectories(made)
-        self.directories.check_doubles()
+        self.directories.check_duplicates()
         self.moves = Moves(self.copier, self.clock, lambda: self.rate, lambda log: log in self.cleaned)
         self.moves.on_moved = lambda log, home: self.moved.append((log.topic, home.path))
         self.directories.moves = self.moves
@@ -76,7 +76,7 @@ class TwoDirectories:
 
     def move(self, topic: str = "orders", to: str = "/b") -> None:
         """Ask for a move."""
-        home = self.directories.home(topic, 0)
+        home = self.directories.directory_of(topic, 0)
         assert home is not None
         self.moves.begin(home.logs[topic, 0], home, self.a if to == "/a" else self.b)
 

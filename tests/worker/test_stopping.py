@@ -14,7 +14,7 @@ def test_a_signal_asks_for_a_stop(number: signal.Signals) -> None:
     before = signal.getsignal(number)
     stopping = Stopping()
     with stopped_by_signals(stopping):
-        assert not stopping.asked
+        assert not stopping.is_requested
         signal.raise_signal(number)
         assert stopping.wait(0.0)
     assert signal.getsignal(number) is before

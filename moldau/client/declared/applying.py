@@ -91,7 +91,7 @@ class Applier:
         for some, carry_out in steps:
             for part in _together(some):
                 carry_out(part)
-                self._note(part)
+                self._record(part)
                 for change in part:
                     done(change)
 
@@ -104,7 +104,7 @@ class Applier:
             return False
         return True
 
-    def _note(self, changes: Sequence[Change]) -> None:
+    def _record(self, changes: Sequence[Change]) -> None:
         noted: dict[Key, str | None] = {}
         made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
         ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}
@@ -117,7 +117,7 @@ class Applier:
                     noted |= dict.fromkeys(
                         key for key in self._ledger.made if key.kind == SETTING and key.name == change.key.name
                     )
-        self._ledger.note(noted)
+        self._ledger.record(noted)
 
     def _topics(self, changes: Sequence[Change], *, validate_only: bool = False) -> None:
         """A new topic is created together with its configs."""

@@ -161,7 +161,7 @@ class Table:
         found = self.take(name)
         return default if found is None else text_of(found, f"{self.where}: {name}")
 
-    def whole(self, name: str) -> int | None:
+    def positive_int(self, name: str) -> int | None:
         """A positive integer, or None if the key is missing."""
         text = self.text(name)
         if not text:

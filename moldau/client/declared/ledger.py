@@ -58,7 +58,7 @@ class Ledger:
         self._connection = connection
         self._cluster = cluster
         self._set = name
-        self._there = False
+        self._exists = False
         self._producer: Producer | None = None
         self.made: dict[Key, str] = {}
 
@@ -114,7 +114,7 @@ class Ledger:
             ends = reader.offsets(places, LATEST)
             reader.seek(reader.offsets(places, EARLIEST))
             deadline = time.monotonic() + READ_S
-            while reader.keep_behind(ends):
+            while reader.forget_finished(ends):
                 if time.monotonic() > deadline:
                     raise Unreachable(f"{topic} cannot be read to its end: {reader.problem or 'its leader is slow'}")
                 for part in reader.read(1.0):
@@ -134,7 +134,7 @@ class Ledger:
         else:
             self.made[Key(kind, name, part)] = content.get("id", "")
 
-    def note(self, changes: Mapping[Key, str | None]) -> None:
+    def record(self, changes: Mapping[Key, str | None]) -> None:
         """Record created items (with their id, or empty) and deleted ones (None). Raises KafkaException."""
         if not changes:
             return
@@ -159,7 +159,7 @@ class Ledger:
 
     def prepare(self) -> None:
         """Create the topic if it is missing. Raises KafkaException."""
-        if self._there:
+        if self._exists:
             return
         require_rights(self._connection, [self._right("write,create", optional="read")])
         try:
@@ -167,4 +167,4 @@ class Ledger:
         except NotFound:
             self._cluster.create_replicated_topic(self.topic, 1, -1, {"cleanup.policy": "compact"})
             self._cluster.new_topics([self.topic])
-        self._there = True
+        self._exists = True

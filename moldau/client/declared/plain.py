@@ -46,7 +46,9 @@ def declare(document: dict[str, Any], source: str, wanted: Wanted) -> None:
     """Add the items of one document. Raises InvalidDeclaration."""
     whole = Table({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
     for name, topic in whole.tables("topics"):
-        wanted.add(Key(TOPIC, name), TopicSize(topic.whole("partitions"), topic.whole("replicas")), source)
+        wanted.add(
+            Key(TOPIC, name), TopicSize(topic.positive_int("partitions"), topic.positive_int("replicas")), source
+        )
         config = topic.table("config")
         for setting, text in texts(config.left, config.where).items():
             wanted.add(Key(SETTING, name, setting), text, source)

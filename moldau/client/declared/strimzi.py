@@ -112,7 +112,7 @@ def _name(content: Mapping[str, Any]) -> str:
 
 def _topic(name: str, spec: Table, source: str, wanted: Wanted, _secrets: Mapping[str, Any]) -> None:
     name = spec.text("topicName") or name
-    wanted.add(Key(TOPIC, name), TopicSize(spec.whole("partitions"), spec.whole("replicas")), source)
+    wanted.add(Key(TOPIC, name), TopicSize(spec.positive_int("partitions"), spec.positive_int("replicas")), source)
     config = spec.table("config")
     for key, text in texts(config.left, config.where).items():
         wanted.add(Key(SETTING, name, key), text, source)
@@ -199,7 +199,7 @@ def _dashed(text: str) -> str:
 def _connector(name: str, spec: Table, source: str, wanted: Wanted, _secrets: Mapping[str, Any]) -> None:
     config = spec.table("config")
     settings = {"name": name, "connector.class": spec.text("class"), **texts(config.left, config.where)}
-    tasks = spec.whole("tasksMax")
+    tasks = spec.positive_int("tasksMax")
     if tasks is not None:
         settings["tasks.max"] = str(tasks)
     state = "paused" if spec.text("pause").lower() == "true" else spec.text("state", "running")

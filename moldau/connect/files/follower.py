@@ -102,9 +102,9 @@ class Follower:
         self._now_ms = 0
         self._polled_ms: int | None = None
         self._moved = False  # whether a file was not where or what it had been
-        self._behind: list[Tracker] = []  # files with a backlog, or waiting for older rotations; in reading order
+        self._backlog: list[Tracker] = []  # files with a backlog, or waiting for older rotations; in reading order
         self._groups: dict[FileId, str] = {}  # the rotation group of each of those
-        self._read_since_look = 0  # bytes
+        self._read_since_scan = 0  # bytes
         for generation, position in sorted(positions.items(), key=lambda item: item[1].seen_ms):
             self._generations.remember(generation, position)
         self._generations.closed.update(closed)
@@ -117,12 +117,12 @@ class Follower:
     def read(self, now_ms: int) -> list[Block]:
         """Like `poll`, but as raw blocks."""
         self._now_ms = now_ms
-        if self._reads_on() and (blocks := self._read_each(self._behind)):
+        if self._reads_backlog() and (blocks := self._read_each(self._backlog)):
             return blocks
         for _ in range(3):  # files can move between the scan and the read
             if not self._once or self._polled_ms is None or self._moved:
                 self._scan()
-            self._polled_ms, self._read_since_look, self._moved = now_ms, 0, False
+            self._polled_ms, self._read_since_scan, self._moved = now_ms, 0, False
             blocks = self._read_each(self._in_order(each for each in self._open.values() if not each.exhausted))
             if not self._once or not blocks:
                 blocks += self._last_lines()
@@ -133,7 +133,7 @@ class Follower:
     @property
     def found_little(self) -> bool:
         """Whether there is no backlog, and the last scan cost more than reading the new data."""
-        return not self._behind and self._read_since_look < _READ_PER_LOOK * len(self._open)
+        return not self._backlog and self._read_since_scan < _READ_PER_LOOK * len(self._open)
 
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, Position, bool]]:
         """Each generation that was closed or reopened, with its position and whether it is closed. `busy` ones wait."""
@@ -146,11 +146,11 @@ class Follower:
 
     # Reading order.
 
-    def _reads_on(self) -> bool:
+    def _reads_backlog(self) -> bool:
         """Whether to read only the backlog, without a new scan."""
-        self._behind = [tracker for tracker in self._behind if self._open.get(tracker.id) is tracker]
-        look_is_due = not self._once and self._read_since_look >= _READ_PER_LOOK * len(self._open)
-        return bool(self._behind) and not self._moved and not look_is_due
+        self._backlog = [tracker for tracker in self._backlog if self._open.get(tracker.id) is tracker]
+        look_is_due = not self._once and self._read_since_scan >= _READ_PER_LOOK * len(self._open)
+        return bool(self._backlog) and not self._moved and not look_is_due
 
     def _in_order(self, trackers: Iterable[Tracker]) -> list[Tracker]:
         groups: dict[str, list[Tracker]] = {}
@@ -181,22 +181,22 @@ class Follower:
         """A piece of each file that has something new."""
         blocks: list[Block] = []
         unfinished: set[str] = set()  # groups whose older files have more: the newer ones wait, to keep the order
-        self._behind, size = [], 0
+        self._backlog, size = [], 0
         for tracker in trackers:
             group = self._groups[tracker.id]
             if group in unfinished or size >= _ROUND:
-                self._behind.append(tracker)
+                self._backlog.append(tracker)
                 continue
             block = self._guarded(tracker, self._read)
             if block is not None:
                 blocks.append(block)
                 size += len(block.data)
             if self._open.get(tracker.id) is tracker and not tracker.exhausted:
-                self._behind.append(tracker)
+                self._backlog.append(tracker)
                 unfinished.add(group)
             elif tracker.key in self._search_ms and self._moved:
                 unfinished.add(group)
-        self._read_since_look += size
+        self._read_since_scan += size
         return blocks
 
     # File discovery.

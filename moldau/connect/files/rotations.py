@@ -106,7 +106,7 @@ class Search:
         self._locate(wide=False)
         if self._is_last_missing() and self.path_exists:
             self._locate(wide=True)
-            self._locate_among_strangers()
+            self._locate_among_unrelated()
         if self._names and self._names[-1] not in self._located:
             self.missing = self._names[-1]
         self._track_unread()
@@ -173,7 +173,7 @@ class Search:
             if path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path):
                 self._claim(path, self._names)
 
-    def _locate_among_strangers(self) -> None:
+    def _locate_among_unrelated(self) -> None:
         strangers = {path: found for each in self._near for path, found in each.files.items() if path not in self._seen}
         for path in sorted(strangers, key=lambda path: -strangers[path].modified_ns)[:_MOST_STRANGERS]:
             if self._is_last_missing() and self._can_be_proven(path):

@@ -37,7 +37,7 @@ class Ahead:
         """Buffer a query's result."""
         self._rows, self._taken = rows, 0
 
-    def ask_for_more(self) -> None:
+    def raise_limit(self) -> None:
         """Raise the next query's limit, as far as the size of these rows allows."""
         sample = self._rows[:_SAMPLE]
         texts = (value for row in sample for value in row if isinstance(value, str | bytes))

@@ -94,11 +94,11 @@ Column = sa.ColumnElement[Any]
 class Database(ABC):
     """One connection to a database."""
 
-    refusals: ClassVar[tuple[type[Exception], ...]]  # the driver's errors for invalid data
+    data_errors: ClassVar[tuple[type[Exception], ...]]  # the driver's errors for invalid data
     statement_errors: ClassVar[tuple[type[Exception], ...]]  # and for a statement that the user may not run
 
     has_schemas: ClassVar[bool] = True
-    works_alone: ClassVar[bool] = False  # whether it ingests rows while this process does other work
+    inserts_asynchronously: ClassVar[bool] = False  # whether it ingests rows while this process does other work
 
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine
@@ -125,7 +125,7 @@ class Database(ABC):
         self.execute("SAVEPOINT moldau_part")  # by the driver: SQLAlchemy's own takes several times as long
         try:
             yield
-        except self.refusals:
+        except self.data_errors:
             self.execute("ROLLBACK TO moldau_part")
             self.execute("RELEASE moldau_part")
             raise
@@ -172,7 +172,7 @@ class Database(ABC):
             TableName(None, name) for name in sa.inspect(self.connection).get_table_names() if name != OFFSETS_TABLE
         ]
 
-    def counting_key(self, name: TableName) -> str:
+    def incrementing_key(self, name: TableName) -> str:
         """The column of the primary key. Raises ValueError if it is not exactly one."""
         columns = sa.inspect(self.connection).get_pk_constraint(name.table, name.schema)["constrained_columns"]
         if len(columns) != 1:
@@ -199,7 +199,7 @@ class Database(ABC):
         ]
         sa.Table(name.table, sa.MetaData(), *described, schema=name.schema, quote=True).create(self.connection)
 
-    def widen(self, name: TableName, columns: Mapping[str, TypeEngine[Any]]) -> None:
+    def add_columns(self, name: TableName, columns: Mapping[str, TypeEngine[Any]]) -> None:
         """Add columns, which are NULL in existing rows."""
         for column, type_ in columns.items():
             definition = f"{self.quote(column)} {self.own_type(type_).compile(dialect=self._engine.dialect)}"
@@ -283,13 +283,13 @@ class Database(ABC):
 
     @abstractmethod
     def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
-        """A time that Confluent's source has stored, for `a_time`. In a transaction."""
+        """A time that Confluent's source has stored, for `time_operand`. In a transaction."""
 
     @abstractmethod
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         """The condition that no future row can get a row's time."""
 
-    def a_time(self, value: Any, column: TypeEngine[Any]) -> Any:
+    def time_operand(self, value: Any, column: TypeEngine[Any]) -> Any:
         """A time as a query operand. `value` may come from a stored position."""
         del column
         return value

@@ -55,7 +55,7 @@ class Gaps:
             parts = [(first, number - 1), (number + 1, last)]
             self.ranges[index : index + 1] = [(low, high) for low, high in parts if low <= high]
 
-    def give_up(self, settled: int) -> None:
+    def drop_up_to(self, settled: int) -> None:
         """Drop the gaps up to `settled`, which can no longer be filled."""
         self.ranges = [(max(first, settled + 1), last) for first, last in self.ranges if last > settled]
 

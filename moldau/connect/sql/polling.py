@@ -231,7 +231,7 @@ class Counting(TablePoller):
 
     def _next(self) -> SourceBatch | None:
         if self._ahead and len(self._gaps) < self._asked.gaps:
-            return self._found((), self._ahead.take(self._asked.rows))
+            return self._advance((), self._ahead.take(self._asked.rows))
         self._ahead.clear()
         if self._db.has_late_rows and self._settling is None:
             top = self._top()
@@ -252,7 +252,7 @@ class Counting(TablePoller):
             if over and len(late) < limit:
                 assert self._settling is not None
                 self._settled = self._settling.number
-                self._gaps.give_up(self._settling.number)
+                self._gaps.drop_up_to(self._settling.number)
                 self._settling = None
             self.is_waiting = len(self._gaps) >= self._asked.gaps
             if not self.is_waiting and len(late) < limit:
@@ -260,10 +260,10 @@ class Counting(TablePoller):
                 rows = self._db.connection.execute(select.where(after).limit(self._ahead.limit)).all()
                 self._ahead.put(self._whole(select, rows, self._ahead.limit))
         if len(self._ahead) >= self._ahead.limit and not self._db.is_indexed(self._table.name, self._name):
-            self._ahead.ask_for_more()
-        return self._found(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
+            self._ahead.raise_limit()
+        return self._advance(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
-    def _found(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
+    def _advance(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
         """Advance the position past these rows."""
         numbers = [int(row[-1]) for row in new]
         if self._table.kinds[self._name] is Kind.DECIMAL and numbers != [row[-1] for row in new]:
@@ -344,8 +344,8 @@ class Changed(TablePoller):
 
     def read(self) -> SourceBatch | None:
         if self._ahead:
-            return self._found(self._ahead.take(self._asked.rows))
-        self._look_at_the_clock()
+            return self._advance(self._ahead.take(self._asked.rows))
+        self._advance_time_limit()
         if self._until is None:
             return None
         order = [self._time] if self._number is None else [self._time, self._number]
@@ -357,13 +357,15 @@ class Changed(TablePoller):
             select = self._select.add_columns(*order).order_by(*order)
             new = select.where(self._db.is_before(self._time, self._until), *self._after())
             if self._skipped:
-                new = new.where(self._time.not_in([self._db.a_time(start, self._type) for start in self._skipped]))
+                new = new.where(
+                    self._time.not_in([self._db.time_operand(start, self._type) for start in self._skipped])
+                )
             rows = self._db.connection.execute(new.limit(self._ahead.limit)).all()
             is_full = len(rows) == self._ahead.limit
             if self._together and is_full:
                 # Rows of one time and number come together: the position could not say how many of them were read.
                 end = tuple(rows[-1][-len(order) :])
-                same = [self._time == self._db.a_time(end[0], self._type)]
+                same = [self._time == self._db.time_operand(end[0], self._type)]
                 if self._number is not None:
                     same.append(self._number == end[1])
                 rows = [row for row in rows if tuple(row[-len(order) :]) != end] or (
@@ -371,8 +373,8 @@ class Changed(TablePoller):
                 )
         self._ahead.put(rows)
         if is_full and not (self._indexed_by and self._db.is_indexed(self._table.name, self._indexed_by)):
-            self._ahead.ask_for_more()
-        return self._found(self._ahead.take(self._asked.rows)) if rows else None
+            self._ahead.raise_limit()
+        return self._advance(self._ahead.take(self._asked.rows)) if rows else None
 
     def _late(self, start: datetime, order: Sequence[Column]) -> Sequence[Any]:
         """The next rows with a skipped time, whose transaction has ended."""
@@ -382,7 +384,7 @@ class Changed(TablePoller):
         with self._db.snapshot():
             self._has_new_columns()
             select = self._select.add_columns(*order).order_by(*order)
-            select = select.where(self._time == self._db.a_time(start, self._type))
+            select = select.where(self._time == self._db.time_operand(start, self._type))
             if self._number is not None:
                 select = select.where(self._number.is_not(None) if after is None else self._number > after)
             rows = self._db.connection.execute(select if self._together else select.limit(self._asked.rows)).all()
@@ -396,7 +398,7 @@ class Changed(TablePoller):
         last = self._last if isinstance(self._last, datetime) else datetime.fromisoformat(str(self._last))
         return start.replace(tzinfo=start.tzinfo or UTC) <= last.replace(tzinfo=last.tzinfo or UTC)
 
-    def _found(self, rows: Sequence[Any]) -> SourceBatch:
+    def _advance(self, rows: Sequence[Any]) -> SourceBatch:
         """Advance the position past these rows."""
         if self._number is not None:
             self._last_number = int(rows[-1][-1])
@@ -415,13 +417,13 @@ class Changed(TablePoller):
         known: list[sa.ColumnElement[bool]] = [place.is_not(None) for place in places]
         if self._last is None:
             return known
-        last = self._db.a_time(self._last, self._type)
+        last = self._db.time_operand(self._last, self._type)
         if self._number is None:
             return [self._time > last]
         # As a pair, which an index of both columns looks up: many rows may have the same time.
         return [sa.tuple_(*places) > sa.tuple_(last, sa.literal(self._last_number)), *known]
 
-    def _look_at_the_clock(self) -> None:
+    def _advance_time_limit(self) -> None:
         """Advance the time limit once the transactions that were writing at that time have ended."""
         if self._asked.once and self._until is not None:
             return
@@ -462,6 +464,6 @@ def poller(database: Database, table: Table, topic: str, asked: Asked, stored: P
         return WholeTable(database, table, topic, asked)
     if asked.mode == "timestamp":
         return Changed(database, table, topic, asked, stored, None)
-    counting = asked.counting or database.counting_key(table.name)
+    counting = asked.counting or database.incrementing_key(table.name)
     kind = Changed if asked.mode == "timestamp+incrementing" else Counting
     return kind(database, table, topic, asked, stored, counting)

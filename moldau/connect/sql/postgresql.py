@@ -66,7 +66,7 @@ class _Table(Table):
 
 
 class PostgreSQL(Database):
-    refusals = (
+    data_errors = (
         ValueError,
         psycopg.DataError,
         psycopg.IntegrityError,
@@ -75,7 +75,7 @@ class PostgreSQL(Database):
         psycopg.errors.WithCheckOptionViolation,
     )
     statement_errors = (psycopg.ProgrammingError,)
-    works_alone = True
+    inserts_asynchronously = True
 
     def __init__(self, address: PostgreSQLAddress, *, writes: bool = True, once: bool = False) -> None:
         def connect() -> psycopg.Connection[Any]:
@@ -289,7 +289,9 @@ class PostgreSQL(Database):
         # a row that the earlier one cannot have written. Otherwise the earlier one is safe, and holds back no row.
         earlier, later = sorted((timedelta(0), timedelta(seconds=offset)))
         margin = timedelta(minutes=1)
-        between = time.between(self.a_time(latest + earlier + margin, column), self.a_time(latest + later, column))
+        between = time.between(
+            self.time_operand(latest + earlier + margin, column), self.time_operand(latest + later, column)
+        )
         rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name)).where(between)
         return until + (later if self.connection.scalar(sa.select(rows.exists())) else earlier)
 
@@ -298,10 +300,10 @@ class PostgreSQL(Database):
         return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        latest: sa.ColumnElement[Any] = self.a_time(now, sa.DateTime(timezone=now.tzinfo is not None))
+        latest: sa.ColumnElement[Any] = self.time_operand(now, sa.DateTime(timezone=now.tzinfo is not None))
         return column <= latest
 
-    def a_time(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
+    def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
         return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
     def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:

@@ -117,7 +117,7 @@ class SqlSink(SinkConnector):
         if not records:
             return lambda: None
         after = _after(records)
-        with self._explained(records), ExitStack() as transaction:
+        with self._as_bad_records(records), ExitStack() as transaction:
             transaction.enter_context(self._db.transaction())
             self._offsets.move(after)
             self._write(records)
@@ -126,25 +126,25 @@ class SqlSink(SinkConnector):
         def finish() -> None:
             unfinished, self._unfinished = self._unfinished, None
             if unfinished is not None:
-                with self._explained(records):
+                with self._as_bad_records(records):
                     try:
                         unfinished.close()
                     except sa.exc.DBAPIError as error:  # SQLAlchemy commits, and wraps the driver's error
                         raise error.orig or error from None
                 self._offsets.known.update(after)
 
-        if not self._db.works_alone:
+        if not self._db.inserts_asynchronously:
             finish()
         return finish
 
     @contextmanager
-    def _explained(self, records: Sequence[SinkRecord]) -> Iterator[None]:
+    def _as_bad_records(self, records: Sequence[SinkRecord]) -> Iterator[None]:
         """Turn the database's rejection of these records into BadRecords."""
         try:
             yield
-        except self._db.refusals as error:
+        except self._db.data_errors as error:
             self._tables.clear()  # any DDL was rolled back
-            reasons = self._refused(records)
+            reasons = self._rejected(records)
             if not reasons:
                 raise
             raise BadRecords(reasons) from error
@@ -157,13 +157,13 @@ class SqlSink(SinkConnector):
         assert self._database is not None, "start comes first"
         return self._database
 
-    def _refused(self, records: Sequence[SinkRecord]) -> dict[int, str]:
+    def _rejected(self, records: Sequence[SinkRecord]) -> dict[int, str]:
         """Why individual records are rejected, each tried after those before it. All is rolled back."""
         # Most records are good, so bisect first.
         everything = range(len(records))
-        return self._tried(records, [everything]) or self._tried(records, _single(everything))
+        return self._bisect(records, [everything]) or self._bisect(records, _single(everything))
 
-    def _tried(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
+    def _bisect(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
         """Write ranges of the records, bisecting those that are rejected."""
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
@@ -175,7 +175,7 @@ class SqlSink(SinkConnector):
                     with self._db.savepoint():
                         self._write(records[part.start : part.stop])
                         self._db.finish()
-                except self._db.refusals as error:
+                except self._db.data_errors as error:
                     if self._has_altered:  # that is rolled back; looking a table up costs more than the attempt
                         self._tables.clear()
                         self._has_altered, has_altered = False, True
@@ -315,7 +315,7 @@ class SqlSink(SinkConnector):
                         f"the table {name} has no column {next(iter(types))}: add it, or set auto.evolve=true"
                     )
                 self._has_altered = True
-                self._db.widen(name, types)
+                self._db.add_columns(name, types)
             if table is None or types:
                 table = self._db.find(name)
                 assert table is not None

@@ -26,7 +26,7 @@ _EXACT_DIGITS = 15  # of a number in a column for numbers
 
 
 class SQLite(Database):
-    refusals = (ValueError, sqlite3.IntegrityError, sqlite3.DataError, OverflowError)
+    data_errors = (ValueError, sqlite3.IntegrityError, sqlite3.DataError, OverflowError)
     statement_errors = (sqlite3.OperationalError,)
 
     def __init__(self, address: SQLiteAddress, *, writes: bool) -> None:

@@ -69,7 +69,7 @@ class StoredOffsets:
     def _add_id_column(self) -> bool:
         try:
             with self._db.transaction():
-                self._db.widen(_NAME, {"topic_id": _TABLE.c.topic_id.type})
+                self._db.add_columns(_NAME, {"topic_id": _TABLE.c.topic_id.type})
         except self._db.statement_errors as error:
             if not self._has_id_column():  # else another task has just added it
                 logger.warning(

@@ -33,7 +33,7 @@ LOCAL = "127.0.0.1"
 def show(context: Context) -> Response:
     """The list of ACLs, and the result of an access check if the query requests one."""
     try:
-        found, age_s, problem = context.login.snapshot("acls", acls)
+        found, age_s, problem = context.login.cached("acls", acls)
     except KafkaError as error:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
@@ -64,7 +64,7 @@ def show(context: Context) -> Response:
         rule=sentence(answer.acl) if answer and answer.acl else "",
         wrong=wrong,
         asked=context.query,
-        told=context.login.snapshot("acl rules", rules).value,
+        told=context.login.cached("acl rules", rules).value,
         may_alter=may(seen(context.login).value.state.operations, Operation.ALTER),
     )
 
@@ -76,7 +76,7 @@ def explained(context: Context, found: list[AclBinding]) -> Explanation:
     kind = value_of(asked.get("kind", "topic"), KINDS, "kind of resource")
     operation = value_of(asked.get("operation", "read"), OPERATIONS, "operation")
     name = CLUSTER_NAME if kind is Resource.CLUSTER else asked.get("name", "")
-    told = context.login.snapshot("acl rules", rules).value
+    told = context.login.cached("acl rules", rules).value
     who = principal if ":" in principal else f"User:{principal}"
     return told.authorizer(found).explain(who, asked.get("host", "").strip() or LOCAL, operation, kind, name)
 

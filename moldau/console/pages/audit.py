@@ -27,7 +27,7 @@ def _topic(brokers: Brokers) -> str | None:
 
 def show(context: Context) -> Response:
     """The newest events, filtered; `before` leads to older ones."""
-    topic = context.login.survey("audit topic", _topic).value
+    topic = context.login.cached_with_brokers("audit topic", _topic).value
     q, kind, before = context.query.get("q", ""), context.query.get("kind", ""), context.query.get("before", "")
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
@@ -37,7 +37,7 @@ def show(context: Context) -> Response:
         found = newest(context.login.connection, topic, COUNT, int(before))
     elif topic:
         name = topic
-        found, age_s, problem = context.login.snapshot("audit", lambda connection: newest(connection, name, COUNT))
+        found, age_s, problem = context.login.cached("audit", lambda connection: newest(connection, name, COUNT))
     events = [
         each
         for each in found.events

@@ -71,7 +71,9 @@ def show_one(context: Context) -> Response:
     settings: list[Config] = []
     refused = ""
     if node in found.state.alive:
-        settings, _, refused = context.login.survey(f"settings {node}", lambda brokers: _settings(brokers, node))
+        settings, _, refused = context.login.cached_with_brokers(
+            f"settings {node}", lambda brokers: _settings(brokers, node)
+        )
     return context.page(
         "broker.html",
         age_s=age_s,

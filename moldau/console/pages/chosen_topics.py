@@ -16,7 +16,7 @@ RECORDS, TOPICS = "records", "topics"
 
 def _chosen(context: Context) -> list[Topic]:
     """The selected topics that exist and may be deleted. Raises PageError."""
-    known = context.login.survey("topics", survey).value.topics
+    known = context.login.cached_with_brokers("topics", survey).value.topics
     found = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
     found = [topic for topic in found if "DELETE" in topic.may and not topic.internal]
     if not found:
@@ -26,7 +26,7 @@ def _chosen(context: Context) -> list[Topic]:
 
 def review(context: Context) -> Response:
     """What would be deleted. Nothing is deleted yet."""
-    found = context.login.survey("topics", survey).value
+    found = context.login.cached_with_brokers("topics", survey).value
     chosen = _chosen(context)
     return context.page(
         "chosen_topics.html",

@@ -120,7 +120,7 @@ def sink_lag(context: Context, sink: ConnectorStatus) -> SinkLag:
     """
     name = sink_group(sink)
     group = seen(context.login).value.groups.get(name)
-    found = context.login.survey("topics", survey).value
+    found = context.login.cached_with_brokers("topics", survey).value
     keys = [key for topic in subscribed(sink.config, found.topics) for key in found.topics[topic].keys]
     committed = {} if group is None else group.group.committed
     # A group that the user may not see looks like one that does not exist.

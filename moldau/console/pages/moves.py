@@ -28,7 +28,7 @@ SHOWN = 500
 def show(context: Context) -> Response:
     """The reassignments in progress, and a plan if the query requests one. Nothing is changed."""
     found, _, _ = seen(context.login)
-    moving, age_s, problem = context.login.snapshot("moves", under_way)
+    moving, age_s, problem = context.login.cached("moves", under_way)
     moves: list[Move] = []
     wrong, copied = "", 0
     if context.query.get("plan"):

@@ -28,7 +28,7 @@ COLUMNS = ("user", "client-id", "ip", "key", "value")
 
 def show(context: Context) -> Response:
     """The list, with a form for new ones."""
-    found, age_s, problem = context.login.snapshot("quotas", quotas)
+    found, age_s, problem = context.login.cached("quotas", quotas)
     rows = [
         {
             **{kind: (each.entity[kind] or DEFAULT) if kind in each.entity else None for kind in KINDS},

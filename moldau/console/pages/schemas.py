@@ -43,7 +43,7 @@ def subjects(context: Context) -> Timed[_All]:
         with registry(context) as client:
             return _All(client.subjects(), client.level())
 
-    return context.login.snapshot("subjects", load)
+    return context.login.cached("subjects", load)
 
 
 def show(context: Context) -> Response:

@@ -18,10 +18,10 @@ COLUMNS = ("id", "leader", "start", "end", "records")
 def find(context: Context) -> tuple[Topic, Survey, float, str]:
     """The topic that the path selects. Raises NotFound."""
     name = context.params["topic"]
-    found, age_s, problem = context.login.survey("topics", survey)
+    found, age_s, problem = context.login.cached_with_brokers("topics", survey)
     if name not in found.topics:  # it may be newer than the cached list
         context.login.forget()
-        found, age_s, problem = context.login.survey("topics", survey)
+        found, age_s, problem = context.login.cached_with_brokers("topics", survey)
     if name not in found.topics:
         raise NotFound(f"Topic {name} does not exist, or you may not see it.")
     return found.topics[name], found, age_s, problem
@@ -44,7 +44,7 @@ def topic_page(context: Context, template: str, tab: str, *, topic: Topic, **val
         for key, title, path, needed in TABS
         if needed in topic.may or key == tab
     ]
-    found, sum_age_s, _ = context.login.survey("topics", survey)
+    found, sum_age_s, _ = context.login.cached_with_brokers("topics", survey)
     return context.page(
         template,
         tab=tab,

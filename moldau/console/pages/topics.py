@@ -52,7 +52,7 @@ def survey(brokers: Brokers) -> Survey:
 
 def show(context: Context) -> Response:
     """The list, filtered and sorted."""
-    found, age_s, problem = context.login.survey("topics", survey)
+    found, age_s, problem = context.login.cached_with_brokers("topics", survey)
     q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
     rows = [
         _row(found, topic)

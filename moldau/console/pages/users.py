@@ -21,7 +21,7 @@ GENERATED_BYTES = 18
 
 def show(context: Context) -> Response:
     """The list, with a form for new ones."""
-    found, age_s, problem = context.login.snapshot("users", users)
+    found, age_s, problem = context.login.cached("users", users)
     q = context.query.get("q", "")
     rows = [{"name": user.name, "mechanisms": user.mechanisms} for user in found if q.lower() in user.name.lower()]
     return context.page(

@@ -79,14 +79,14 @@ class Option:
         """Parse and validate `text`. Raises ConfigError."""
         value = self._convert(text)
         for shown, problem in self._problems(value):
-            raise self._impossible(shown, problem)
+            raise self._invalid(shown, problem)
         return value
 
-    def asks_in_vain(self, text: str) -> bool:
+    def has_no_effect(self, text: str) -> bool:
         """Whether `text` sets an option without effect to something other than its default."""
         return not self.acted_on and self.text(self._convert(text)) != self.text(self.default)
 
-    def doubts(self, text: str) -> str | None:
+    def warning_for(self, text: str) -> str | None:
         """A warning about a valid value, or None."""
         return None if self.doubt is None else self.doubt(self._convert(text))
 
@@ -102,13 +102,13 @@ class Option:
         try:
             value = parse_value(text, self.type, self.kind)
         except ValueError as error:
-            raise self._impossible(text, str(error)) from None
+            raise self._invalid(text, str(error)) from None
         if isinstance(value, tuple) and self.choices:
             if text.strip() and len(value) <= text.count(","):
                 raise ConfigError(f"Configuration '{self.key}' values must not be empty.")
             return tuple(dict.fromkeys(value))  # Kafka ignores duplicates
         if self.type in (int, float) and not self._is_java_number(text.strip()):
-            raise self._impossible(text, f"Not a number of type {self.kind}")
+            raise self._invalid(text, f"Not a number of type {self.kind}")
         return value
 
     def _is_java_number(self, text: str) -> bool:
@@ -118,7 +118,7 @@ class Option:
         bound = _BOUNDS[self.kind]
         return _WHOLE.fullmatch(text) is not None and -bound - 1 <= int(text) <= bound
 
-    def _impossible(self, text: str, why: str) -> ConfigError:
+    def _invalid(self, text: str, why: str) -> ConfigError:
         shown = HIDDEN if self.secret else text
         return ConfigError(f"Invalid value {shown} for configuration {self.key}: {why}")
 

@@ -58,8 +58,8 @@ class ThreadWorker:
         self._loop = loop
         self._queue: queue.SimpleQueue[tuple[Work, Done] | None] = queue.SimpleQueue()
         self._results: deque[tuple[Done, Any, BaseException | None]] = deque()
-        self._bell, self._ring = _bell()
-        loop.add_reader(self._bell, self._answered)
+        self._wakeup_read, self._wakeup_write = _bell()
+        loop.add_reader(self._wakeup_read, self._on_wakeup)
         self._threads = [threading.Thread(target=self._run, name=f"{name}-{n}", daemon=True) for n in range(threads)]
         for thread in self._threads:
             thread.start()
@@ -72,17 +72,17 @@ class ThreadWorker:
             self._queue.put(None)
         for thread in self._threads:
             thread.join()
-        if self._bell < 0:
+        if self._wakeup_read < 0:
             return
         if not self._loop.is_closed():
-            self._loop.remove_reader(self._bell)
+            self._loop.remove_reader(self._wakeup_read)
             self._loop.call_soon(self._deliver)
-        for descriptor in {self._bell, self._ring}:
+        for descriptor in {self._wakeup_read, self._wakeup_write}:
             os.close(descriptor)
-        self._bell = -1
+        self._wakeup_read = -1
 
-    def _answered(self) -> None:
-        os.read(self._bell, len(ONCE))
+    def _on_wakeup(self) -> None:
+        os.read(self._wakeup_read, len(ONCE))
         self._deliver()
 
     def _deliver(self) -> None:
@@ -105,7 +105,7 @@ class ThreadWorker:
                 failure = error
             self._results.append((done, result, failure))
             try:  # `suppress` would add a microsecond of latency
-                os.write(self._ring, ONCE)
+                os.write(self._wakeup_write, ONCE)
             except BlockingIOError:
                 pass  # a wake-up is already pending
 

@@ -120,7 +120,7 @@ class Runtime(Generic[S]):
         """This broker leads partition `index` now: load its shard from `log`. Small logs are loaded at once."""
         self.lose(index)
         slot = self._slots[index] = _Slot(index, log)
-        self._settle(slot)
+        self._load_when_committed(slot)
 
     def lose(self, index: int) -> None:
         """This broker does not lead partition `index` any more."""
@@ -155,7 +155,7 @@ class Runtime(Generic[S]):
         if slot is None or slot.shard is None:
             return self.state(index)
         now = self._now()
-        wait = self._carry_out(slot, decide(slot.shard, now), now)
+        wait = self._apply_result(slot, decide(slot.shard, now), now)
         if wait is not None and wait.only_reads:
             self._reads.append((now.monotonic_ms + READ_WAIT_MS, wait, decide))
         return ErrorCode.NONE
@@ -180,7 +180,7 @@ class Runtime(Generic[S]):
                 slot.postponed.append(decide)
             else:
                 now = self._now()
-                self._carry_out(slot, decide(slot.shard, now), now)
+                self._apply_result(slot, decide(slot.shard, now), now)
 
     # Time
 
@@ -197,11 +197,11 @@ class Runtime(Generic[S]):
         for slot in list(self._slots.values()):
             if slot.retry_at_ms is not None and slot.retry_at_ms <= now_ms:
                 slot.retry_at_ms = None
-                self._settle(slot)
+                self._load_when_committed(slot)
             # On a stalled log a timer's append fails and unloads the shard, and after loading the same timer would fire
             # again at once.
             while slot.shard is not None and not slot.log.stalled and (decision := slot.shard.expire(now)) is not None:
-                self._carry_out(slot, decision, now)
+                self._apply_result(slot, decision, now)
 
     def next_deadline_ms(self) -> int | None:
         """When the next `tick` is due."""
@@ -220,7 +220,7 @@ class Runtime(Generic[S]):
 
     # Loading
 
-    def _settle(self, slot: _Slot[S]) -> None:
+    def _load_when_committed(self, slot: _Slot[S]) -> None:
         """Begin to load once everything in the log is committed."""
         self._drop_lost_waits(slot)
 
@@ -287,7 +287,7 @@ class Runtime(Generic[S]):
         if slot.records:
             spent_ms = now.monotonic_ms - slot.began_ms
             log.info("%s %d loaded: %d records in %d ms", self._name, slot.index, slot.records, spent_ms)
-        self._carry_out(slot, shard.loaded(now), now)
+        self._apply_result(slot, shard.loaded(now), now)
         postponed, slot.postponed = slot.postponed, []
         for decide in postponed:
             self.run(slot.index, decide)
@@ -343,18 +343,18 @@ class Runtime(Generic[S]):
                 for waiter in committed.shard.unload():
                     waiter.complete(ErrorCode.COORDINATOR_NOT_AVAILABLE)
             failed = writes or slot.committed is None
-            self._answer_all(decision.replies, ErrorCode.NOT_ENOUGH_REPLICAS if failed else ErrorCode.NONE)
+            self._reply_all(decision.replies, ErrorCode.NOT_ENOUGH_REPLICAS if failed else ErrorCode.NONE)
 
     # Decisions
 
-    def _carry_out(self, slot: _Slot[S], decision: Decision, now: Moment) -> _Wait | None:
+    def _apply_result(self, slot: _Slot[S], decision: Decision, now: Moment) -> _Wait | None:
         """Append, replay, and reply once the records are committed. Returns the wait, if one is needed."""
         if decision.batch is not None:
             assert slot.shard is not None
             try:
                 slot.log.append(decision.batch)
             except KafkaError as error:
-                self._answer_all(decision.replies, error.code)
+                self._reply_all(decision.replies, error.code)
                 return None
             slot.shard.load(decision.batch)
         elif decision.records:
@@ -364,18 +364,18 @@ class Runtime(Generic[S]):
             except KafkaError as error:
                 if not decision.only_records:
                     self._fail(slot, error.code)
-                self._answer_all(decision.replies, error.code)
+                self._reply_all(decision.replies, error.code)
                 return None
             for record in decision.records:
                 slot.shard.replay(record)
         elif not decision.after_commit:
-            self._answer_all(decision.replies, ErrorCode.NONE)
+            self._reply_all(decision.replies, ErrorCode.NONE)
             return None
         end_offset = slot.log.end_offset
         if slot.log.committed_offset >= end_offset:
             for consequence in decision.then:
                 consequence()
-            self._answer_all(decision.replies, ErrorCode.NONE)
+            self._reply_all(decision.replies, ErrorCode.NONE)
             return None
         only_reads = decision.batch is None and not decision.records
         wait = _Wait(slot, end_offset, now.monotonic_ms + self._commit_timeout_ms, decision.replies, only_reads)
@@ -412,10 +412,10 @@ class Runtime(Generic[S]):
         if not wait.done:
             wait.done = True
             replies, wait.replies = wait.replies, []
-            self._answer_all(replies, error)
+            self._reply_all(replies, error)
 
     @staticmethod
-    def _answer_all(replies: list[tuple[Pending[Any], Any]], error: ErrorCode) -> None:
+    def _reply_all(replies: list[tuple[Pending[Any], Any]], error: ErrorCode) -> None:
         refusal = APPEND_ERRORS.get(error, error)
         for waiter, answer in replies:
             waiter.complete(answer if error is ErrorCode.NONE else refusal)

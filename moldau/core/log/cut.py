@@ -95,7 +95,7 @@ class Hold:
         ]
         self.directories: list[DirectoryCut] = []
         for each in self._directories:
-            each.removals.holds += 1
+            each.deleter.holds += 1
 
     def describe(self) -> Iterator[None]:
         """Build the description, yielding after every few logs."""
@@ -121,7 +121,7 @@ class Hold:
     def release(self) -> None:
         """Allow deletions and swaps again."""
         for each in self._directories:
-            each.removals.holds -= 1
+            each.deleter.holds -= 1
         self._directories = []
 
 

@@ -21,7 +21,7 @@ from moldau.core.log.partition_log import PartitionLog
 
 def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
     """Truncate the files of `log` at `offset`, or at the start of the batch that contains it. Raises OSError."""
-    segment, position = log.place_of(offset)
+    segment, position = log.position_of(offset)
     for later in reversed(log.segments):
         if later.base_offset > segment.base_offset:
             unlink_all(files, segment_paths(log.directory, later.base_offset))

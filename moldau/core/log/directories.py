@@ -68,7 +68,7 @@ class LogDirectories:
                 return log
         return None
 
-    def home(self, topic: str, partition: int) -> LogDirectory | None:
+    def directory_of(self, topic: str, partition: int) -> LogDirectory | None:
         """The directory that has the partition's log."""
         return next((each for each in self.all if (topic, partition) in each.logs), None)
 
@@ -111,7 +111,7 @@ class LogDirectories:
 
     def delete_log(self, topic: str, partition: int) -> None:
         """Delete a log. If the rename fails, the directory goes offline: a new log would mix with the old files."""
-        home = self.home(topic, partition)
+        home = self.directory_of(topic, partition)
         if home is None:
             return
         self._deleted_offsets += home.logs[topic, partition].end_offset
@@ -133,11 +133,11 @@ class LogDirectories:
             except OSError as error:
                 directory.fail(f"it cannot be synced: {error}")
 
-    def go_on_moving(self) -> None:
+    def resume_moves(self) -> None:
         """Restart the moves that the last run left unfinished."""
         for target in self.online:
             for key in target.unfinished:
-                home = self.home(*key)
+                home = self.directory_of(*key)
                 if home is not None and self.moves is not None:
                     self.moves.begin(home.logs[key], home, target)
 
@@ -153,7 +153,7 @@ class LogDirectories:
         for directory in self.opened:
             directory.housekeeping()
 
-    def check_doubles(self) -> None:
+    def check_duplicates(self) -> None:
         """Raise StorageError for a partition that two directories hold."""
         seen: dict[tuple[str, int], str] = {}
         for directory in self.all:
@@ -165,12 +165,12 @@ class LogDirectories:
                     )
                 seen[key] = directory.path
 
-    def set_strays_aside(self, belongs: Callable[[PartitionLog], bool]) -> int:
+    def rename_strays(self, belongs: Callable[[PartitionLog], bool]) -> int:
         """Rename partitions that the metadata does not assign to this broker to `-stray`, and return their number."""
         count = 0
         for directory in self.online:
             for log in list(directory.logs.values()):
                 if not belongs(log):
                     count += 1
-                    directory.set_aside(log)
+                    directory.rename_stray(log)
         return count

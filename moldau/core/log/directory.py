@@ -107,7 +107,7 @@ class LogDirectory:
         self.writer = LogWriter(files, clock, config, workers.write, call_soon)
         self.reserve = self.writer.reserve = Reserve(files, path, config.reserve_bytes)
         self._reserve_tried_ms: int | None = None
-        self.checkpoints = Checkpoints(files, config, workers.files, path, call_soon, self.writer.exposure)
+        self.checkpoints = Checkpoints(files, config, workers.files, path, call_soon, self.writer.uncheckpointed)
         self._files = files
         self._clock = clock
         self._config = config
@@ -120,7 +120,7 @@ class LogDirectory:
         self._broker_epoch: int | None = -1
         self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
         self._checkpointed_ms = clock.monotonic_ms()
-        self.removals = Removals(files, clock, workers.files)
+        self.deleter = Removals(files, clock, workers.files)
         self._retention = Retention(self._all_logs, call_soon)
         self._retention_due_ms = self._checkpointed_ms + config.initial_task_delay_ms
         self._moved: list[tuple[PartitionLog, list[Segment]]] = []  # start offset changes still to be persisted
@@ -141,7 +141,7 @@ class LogDirectory:
     def space(self) -> tuple[int, int]:
         """Total bytes of its disk, and bytes available for records. Raises OSError."""
         total, free = self._files.space(self.path)
-        return total, 0 if self.reserve.given_up else free
+        return total, 0 if self.reserve.released else free
 
     def in_background(self, work: Work, done: Done) -> None:
         """Run file operations on the file thread, after all that were submitted earlier."""
@@ -166,7 +166,7 @@ class LogDirectory:
             self.close()
             raise
 
-    def lose(self, problem: str) -> None:
+    def mark_offline(self, problem: str) -> None:
         """Mark a directory that cannot be opened as offline, without calling `on_offline`."""
         self._make_rounds(lambda: -1)  # they never start
         self.offline, self.problem = True, problem
@@ -195,7 +195,7 @@ class LogDirectory:
         absent = {key: end for key, end in ends.items() if end and key not in known}
         self.vanished = {key: end for key, end in absent.items() if names.deleted_stem(*key) not in deleted}
         for path in found.left:
-            if self.reserve.given_up:
+            if self.reserve.released:
                 remove_tree(self._files, path)  # recovery may need the space
                 continue
             self._workers.files.submit(partial(remove_tree, self._files, path), _removed)
@@ -227,7 +227,7 @@ class LogDirectory:
         if any(part.paths for part in stale):
             self._workers.files.submit(partial(remove_all, stale), _removed)
         self.reserve.opened()
-        self.writer.follow_reserve()
+        self.writer.update_disk_full()
         if not self.clean and self.logs:
             logger.info(
                 "%s: %d logs recovered, %d bytes scanned, %d bytes truncated in %d ms",
@@ -250,7 +250,7 @@ class LogDirectory:
         self.writer.logs = self._all_logs
         self.writer.on_truncate = self._truncate
         around = Around(self._workers.background_sync, self._call_soon, self.checkpoints.lower, self.fail)
-        self.writer.on_cut = partial(cut, around=around)
+        self.writer.on_truncate_async = partial(cut, around=around)
         self.writer.on_start_moved = self._start_moved
         self.writer.background_rounds.saves_epochs = False
         self.writer.on_epoch = EpochFiles(self._workers.files).save
@@ -259,11 +259,11 @@ class LogDirectory:
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
         # No response waits for these. Many small syncs beat a syncfs of all dirty page-cache logs.
-        patient = max(PATIENT_FILES_MAX, self.writer.durable_rounds.by_filesystem_at)
+        patient = max(PATIENT_FILES_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
-            self.writer.background_rounds.by_filesystem_at = self.checkpoints.by_filesystem_at = patient
+            self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = patient
         else:
-            self.checkpoints.by_filesystem_at = self.writer.durable_rounds.by_filesystem_at
+            self.checkpoints.syncfs_threshold = self.writer.durable_rounds.syncfs_threshold
         method = sync_method(self._files, self._config, self.path)
         if method.overruled:
             logger.warning("%s: moldau.log.sync.method=syncfs is ignored; synced by %s", self.path, method)
@@ -304,10 +304,10 @@ class LogDirectory:
             self.writer.durable_rounds.sync_now(logs)
         except OSError:
             # The kernel reports lost pages only once, so the next start must scan for them.
-            self._distrust_cache()
+            self._delete_written_points()
             raise
 
-    def _distrust_cache(self) -> None:
+    def _delete_written_points(self) -> None:
         """Delete the written points, so that the next start scans from the recovery points: the cache may be ahead."""
         path = f"{self.path}/{names.WRITTEN_POINTS_FILE}"
         try:
@@ -324,7 +324,7 @@ class LogDirectory:
             rounds = SyncRounds(self._files, self._clock, self._config, worker, self.path, handle())
             rounds.on_round = self._round_done
             rounds.on_failure = self.fail
-            rounds.make_room = self.reserve.give_up
+            rounds.release_reserve = self.reserve.release
             rounds.call_soon = self._call_soon
             setattr(self.writer, attribute, rounds)
         self.writer.durable_rounds.others = self.writer.background_rounds
@@ -336,14 +336,14 @@ class LogDirectory:
         """Create an empty log. Its directory is created at the first append. It is offline if this directory is."""
         log = self._new_log(topic, partition, topic_id)
         log.reconfigure(config)
-        log.refuse_appends(self.writer.refusal(log))
+        log.reject_appends(self.writer.refusal(log))
         if self._crashed:
             log.recovered_end = 0  # its directory may have been lost before any checkpoint named it
         if self.offline:
             log.go_offline()
         self.logs[topic, partition] = log
         if (topic, partition) in self._erasing:
-            self._hold_newcomer(log)
+            self._pause_new_log(log)
         return log
 
     def delete_log(self, topic: str, partition: int) -> None:
@@ -381,7 +381,7 @@ class LogDirectory:
         except OSError as error:
             logger.warning("%s remains until the next start: %s", path, error)
         else:
-            self.removals.tree(target, 0)
+            self.deleter.tree(target, 0)
 
     def renew_log(self, log: PartitionLog, offset: int) -> PartitionLog:
         """Replace `log` with an empty one that starts at `offset`. Blocks. Raises OSError.
@@ -408,16 +408,16 @@ class LogDirectory:
         key = (log.topic, log.partition)
         if log.start_offset:
             self._erasing[key] = self._erasing.get(key, 0) + 1
-            self.when_starts_saved(lambda _saved: self._erased(key))
+            self.when_start_offsets_saved(lambda _saved: self._erased(key))
         if pointed:
             self._erasing[key] = self._erasing.get(key, 0) + 1
             self.checkpoints.when_saved(lambda _saved: self._erased(key))
         newcomer = self.logs.get(key)
         if key in self._erasing and newcomer is not None and newcomer not in self._newcomers.get(key, ()):
-            self._hold_newcomer(newcomer)
+            self._pause_new_log(newcomer)
 
-    def _hold_newcomer(self, log: PartitionLog) -> None:
-        self.writer.hold(log)
+    def _pause_new_log(self, log: PartitionLog) -> None:
+        self.writer.pause(log)
         self._newcomers.setdefault((log.topic, log.partition), []).append(log)
 
     def _erased(self, key: Key) -> None:
@@ -426,12 +426,12 @@ class LogDirectory:
             return
         del self._erasing[key]
         for newcomer in self._newcomers.pop(key, ()):
-            self.writer.let_go(newcomer)
+            self.writer.unpause(newcomer)
             if newcomer.deleted:
                 newcomer.close()
             else:
                 self.writer.resume(newcomer)
-        self._go_on_closing()
+        self._continue_shutdown()
 
     def _forget(self, key: Key) -> PartitionLog:
         log = self.logs.pop(key)
@@ -441,7 +441,7 @@ class LogDirectory:
         self.writer.background_rounds.forget(log)
         return log
 
-    def set_aside(self, log: PartitionLog) -> None:
+    def rename_stray(self, log: PartitionLog) -> None:
         """Rename the directory of a log that the metadata does not know to `-stray`, and forget the log.
 
         Raises OSError.
@@ -459,7 +459,7 @@ class LogDirectory:
         self.checkpoints.lower(log, offset)
         cut_files(self._files, log, offset)
         synced = min(log.synced_offset, offset)
-        log.forget_files()
+        log.reset_file_state()
         hints = Hints(clean=False, point=offset, synced=synced, start_offset=log.start_offset, own=True)
         loader = Loader(self._files, log, hints)
         loader.prepare()
@@ -470,23 +470,23 @@ class LogDirectory:
             self.writer.request_sync(log)  # a running round no longer counts, and responses may be waiting
 
     def _start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
-        self._shorten_soon()
+        self._schedule_start_offsets()
         self._moved.append((log, gone))
         for segment in gone:
             log.snapshot_offsets.pop(segment.base_offset, None)
         if log.listener is not None:
             log.listener.on_start_moved()
 
-    def when_starts_saved(self, then: Saved) -> None:
+    def when_start_offsets_saved(self, then: Saved) -> None:
         """Persist the current log start offsets, then call `then` with whether that succeeded."""
-        self._shorten_soon()
+        self._schedule_start_offsets()
         self._start_waits.append(then)
 
-    def _shorten_soon(self) -> None:
+    def _schedule_start_offsets(self) -> None:
         if not self._moved and not self._start_waits:
-            self._call_soon(self._shorten)
+            self._call_soon(self._persist_start_offsets)
 
-    def _shorten(self) -> None:
+    def _persist_start_offsets(self) -> None:
         """Persist all start offset changes of this loop turn together."""
         moved, self._moved = self._moved, []
         waits, self._start_waits = self._start_waits, []
@@ -496,27 +496,29 @@ class LogDirectory:
             return
         what = [Shortening.of(log, gone) for log, gone in moved if not log.deleted]
         work = partial(shorten, self._files, self.path, self._starts(), what)
-        self._workers.files.submit(work, partial(self._shortened, waits))
+        self._workers.files.submit(work, partial(self._start_offsets_persisted, waits))
 
-    def _shortened(self, waits: list[Saved], renamed: list[Aside] | None, failure: BaseException | None) -> None:
+    def _start_offsets_persisted(
+        self, waits: list[Saved], renamed: list[Aside] | None, failure: BaseException | None
+    ) -> None:
         for then in waits:
             then(failure is None)
         if failure is not None:
             logger.warning("%s: deleted segments remain on the disk until the next start: %s", self.path, failure)
         for delay_ms, paths in renamed or ():
-            self.removals.files(paths, delay_ms)
+            self.deleter.files(paths, delay_ms)
 
     def replace_segments(self, log: PartitionLog, old: Sequence[Segment], done: Replaced) -> None:
         """Replace the segments `old` with the `.cleaned` segment next to them."""
-        Replacement(self._files, self._workers.files, self.removals, log, old).begin(done)
+        Replacement(self._files, self._workers.files, self.deleter, log, old).begin(done)
 
     def _discard(self, log: PartitionLog, *, pointed: bool = False) -> None:
         if self._files.exists(log.directory):
             target = f"{self.path}/{names.deleted_directory(log.topic, log.partition, self.random(16))}"
             self._files.rename(log.directory, target)
-            remove = partial(self.removals.tree, target, log.config.file_delete_delay_ms)
+            remove = partial(self.deleter.tree, target, log.config.file_delete_delay_ms)
             # While the disk has a recovery point, this directory tells a start that the log was deleted, not lost.
-            if pointed and not self.reserve.given_up:
+            if pointed and not self.reserve.released:
                 self.checkpoints.when_saved(lambda _saved: remove())
             else:
                 remove()
@@ -551,8 +553,8 @@ class LogDirectory:
         """Run due file deletions and retention checks. It is cheap; call it often."""
         if self.offline or self._closing is not None:
             return
-        self.removals.run(NEVER if self.reserve.given_up else now_ms)
-        self.writer.preallocation_policy.look(now_ms)
+        self.deleter.run(NEVER if self.reserve.released else now_ms)
+        self.writer.preallocation_policy.trim_idle(now_ms)
         if not self.reserve.kept:
             self._take_reserve(now_ms)
         if now_ms >= self._retention_due_ms:
@@ -561,8 +563,8 @@ class LogDirectory:
 
     def _take_reserve(self, now_ms: int) -> None:
         """Periodically try to create the disk reserve until there is space for it."""
-        self.writer.follow_reserve()
-        apart_ms = RESERVE_MS if self.reserve.given_up else FIRST_RESERVE_MS
+        self.writer.update_disk_full()
+        apart_ms = RESERVE_MS if self.reserve.released else FIRST_RESERVE_MS
         if self._reserve_tried_ms is None or now_ms - self._reserve_tried_ms >= apart_ms:
             self._reserve_tried_ms = now_ms
             self._workers.files.submit(self.reserve.take, self._reserve_taken)
@@ -570,7 +572,7 @@ class LogDirectory:
     def _reserve_taken(self, taken: bool | None, _: BaseException | None) -> None:
         if taken:
             self.reserve.taken()
-            self.writer.follow_reserve()
+            self.writer.update_disk_full()
 
     def housekeeping(self) -> None:
         """Expire producers, apply `flush.ms` and write checkpoints. Call it every few seconds."""
@@ -579,7 +581,7 @@ class LogDirectory:
         silence_ms = self._config.producer_id_expiration_ms
         now = self._clock.monotonic_ms()
         for log in self.logs.values():
-            log.producers.forget_silent(now, silence_ms)
+            log.producers.remove_expired(now, silence_ms)
             if log.producers.unstable:
                 log.producers.stable(log.committed_offset)  # drops ended transactions even without readers
             if log.flush_ms_due(now):
@@ -599,12 +601,12 @@ class LogDirectory:
 
     def _checkpoint_done(self) -> None:
         self.writer.release_held()
-        self._go_on_closing()
+        self._continue_shutdown()
 
     def _round_done(self) -> None:
         self.checkpoints.round_done()
         self.writer.release_held()
-        self._go_on_closing()
+        self._continue_shutdown()
 
     # Disk failure.
 
@@ -616,8 +618,8 @@ class LogDirectory:
         logger.critical("the data directory %s is offline: %s", self.path, problem)
         self.writer.go_offline()
         self.checkpoints.stopped = True
-        self.checkpoints.give_up_waits()
-        self._distrust_cache()
+        self.checkpoints.fail_waiters()
+        self._delete_written_points()
         for log in self.logs.values():
             log.go_offline()
         for log in self._all_logs():
@@ -641,17 +643,17 @@ class LogDirectory:
             closing.complete(False)
             return closing
         self._closing = closing
-        self.writer.on_idle = self._go_on_closing
+        self.writer.on_idle = self._continue_shutdown
         self._broker_epoch = broker_epoch
         self.writer.flush()
-        self._go_on_closing()
+        self._continue_shutdown()
         return closing
 
-    def _go_on_closing(self) -> None:
+    def _continue_shutdown(self) -> None:
         writer = self.writer
         if self._closing is None or not writer.idle:
             return
-        writer.preallocation_policy.give_up_all()
+        writer.preallocation_policy.trim_all()
         for log in self.logs.values():
             if log.unsynced:
                 writer.request_sync(log)
@@ -671,7 +673,7 @@ class LogDirectory:
         points = encode_offsets({key: log.end_offset for key, log in self.logs.items()})
         unsynced = self.checkpoints.unsynced_files()
         changed = 3 * len(captures) + sum(len(part.paths) for part in unsynced)
-        filesystem = self._handle if changed > self.checkpoints.by_filesystem_at else None
+        filesystem = self._handle if changed > self.checkpoints.syncfs_threshold else None
         last = LastFlush(self.path, captures, unsynced, filesystem, points, *self._offsets(), self._broker_epoch)
         last = last._replace(segment_list=encode_segment_list(self.logs.values(), points))
         self._workers.files.submit(partial(write_last, self._files, last), self._closed)

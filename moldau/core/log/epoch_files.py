@@ -28,7 +28,7 @@ class EpochFiles:
         """Write the leader epochs of `log`. After a failure, the log's next write tries again."""
         epochs = log.leader_epochs
         version, epochs.saved_version = epochs.version, epochs.version  # prevents duplicate requests meanwhile
-        log.epochs_under_way += 1
+        log.pending_epoch_writes += 1
         content = encode_epochs(epochs.entries)
         path = f"{log.directory}/{EPOCHS_FILE}"
         done = partial(self._saved, log, epochs, version)
@@ -37,7 +37,7 @@ class EpochFiles:
     def _saved(
         self, log: PartitionLog, epochs: LeaderEpochs, version: int, _: object, failure: BaseException | None
     ) -> None:
-        log.epochs_under_way -= 1
+        log.pending_epoch_writes -= 1
         if failure is not None and not isinstance(failure, FilesGone):
             logger.warning("%s: its leader epochs could not be saved: %s", log.directory, failure)
             epochs.saved_version = min(epochs.saved_version, version - 1)

@@ -95,7 +95,7 @@ class SparseIndex(ABC):
         flushed = self.flushed
         self.keep(count)
         if self.flushed < flushed:
-            self._cut_file(count)
+            self._truncate_file(count)
 
     def keep(self, count: int) -> None:
         """Keep the first `count` entries, leaving the file to be truncated at its next write.
@@ -117,12 +117,12 @@ class SparseIndex(ABC):
         self._tail.clear()
         self.flushed, self.last = 0, None
         if self._files.exists(self.path):
-            self._cut_file(0)
+            self._truncate_file(0)
 
     def trim_file(self) -> None:
         """Truncate the file to the valid entries."""
         if self._files.exists(self.path):
-            self._cut_file(self.flushed)
+            self._truncate_file(self.flushed)
 
     def count_while(self, keep: int, field: int) -> int:
         """The number of entries whose `field` is < `keep`, for use with `truncate`."""
@@ -220,7 +220,7 @@ class SparseIndex(ABC):
         count = bisect_left(range(len(content) // size), keep, key=lambda index: entry_at(index)[field])
         return low + count, entry_at(count - 1) if count else before
 
-    def _cut_file(self, count: int) -> None:
+    def _truncate_file(self, count: int) -> None:
         handle = self._files.open_write(self.path)
         try:
             self._files.truncate(handle, count * self.layout.size)

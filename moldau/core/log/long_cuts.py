@@ -67,9 +67,9 @@ class LongCut:
 
     def begin(self) -> None:
         """Start. `log.truncation` is set until it is finished."""
-        self._log.give_up_room()
-        self._log.long_cut = self
-        self._go_on(self._learn())
+        self._log.trim_preallocation()
+        self._log.truncation = self
+        self._scan_step(self._rebuild_producer_state())
 
     def finish(self) -> None:
         """Cancel it, or complete it now (blocking) if files may already be truncated."""
@@ -78,10 +78,10 @@ class LongCut:
         if over:
             return
         log = self._log
-        log.long_cut = None
+        log.truncation = None
         if not self._sizes or log.offline:
             return
-        log.epochs_under_way -= 1
+        log.pending_epoch_writes -= 1
         try:
             for segment, size in self._sizes.items():
                 segment.size = size
@@ -96,7 +96,7 @@ class LongCut:
         log = self._log
         return self._over or log.offline or log.generation != self._generation or log.in_flight is not None
 
-    def _go_on(self, learning: Iterator[ProducerStates | None]) -> None:
+    def _scan_step(self, learning: Iterator[ProducerStates | None]) -> None:
         """Scan the next batches. The last item of `learning` is the producer state."""
         log = self._log
         if self._is_late:
@@ -107,10 +107,10 @@ class LongCut:
             producers = next(learning)
         except (OSError, CorruptData) as error:
             logger.warning("%s: rebuilding its producer state in the background failed: %s", log.directory, error)
-            self._shorten()
+            self._truncate_segments()
             return
         if producers is None:
-            self._around.call_soon(partial(self._go_on, learning))
+            self._around.call_soon(partial(self._scan_step, learning))
             return
         path = snapshot_path(log.directory, self._offset)
         work = partial(log.worker_files.write_file, path, producers.encode_snapshot())
@@ -123,9 +123,9 @@ class LongCut:
             return
         if failure is None:
             log.snapshot_offsets[self._offset] = True
-        self._shorten()
+        self._truncate_segments()
 
-    def _learn(self) -> Iterator[ProducerStates | None]:
+    def _rebuild_producer_state(self) -> Iterator[ProducerStates | None]:
         """Rebuild the producer state as of the new end offset. Raises OSError, CorruptData."""
         log, end = self._log, self._offset
         producers = ProducerStates()
@@ -136,7 +136,7 @@ class LongCut:
         for segment in [each for each in log.segments if log.segment_of(start).base_offset <= each.base_offset < end]:
             if not segment.size:
                 continue
-            file = segment.borrowed()
+            file = segment.borrow_file()
             try:
                 begin = segment.find(start, segment.size)
                 if begin is None:
@@ -157,11 +157,11 @@ class LongCut:
                 file.release()
         yield producers
 
-    def _shorten(self) -> None:
+    def _truncate_segments(self) -> None:
         log = self._log
         held: list[OpenFile] = []
         try:
-            last, position = log.place_of(self._offset)
+            last, position = log.position_of(self._offset)
             sizes = {each: 0 for each in reversed(log.segments) if each.size and each.base_offset > last.base_offset}
             sizes[last] = position
             for segment in sizes:
@@ -174,7 +174,7 @@ class LongCut:
             logger.warning("%s cannot be truncated: %s", log.directory, error)
             return
         log.fence()
-        log.epochs_under_way += 1  # so that no checkpoint touches its files
+        log.pending_epoch_writes += 1  # so that no checkpoint touches its files
         self._sizes = sizes
         pieces = list(zip(held, sizes.values(), strict=True))
         self._around.worker.submit(partial(self._shorten_files, pieces), partial(self._shortened, held))
@@ -206,12 +206,12 @@ def cut(log: PartitionLog, offset: int, around: Around) -> None:
 
 
 def _is_long(log: PartitionLog, offset: int) -> bool:
-    segment, position = log.place_of(offset)
+    segment, position = log.position_of(offset)
     synced, synced_to = log.synced_at
     if _bytes_from(log, *min((segment.base_offset, position), (synced.base_offset, synced_to))) > LONG_BYTES:
         return True
     known = _newest_snapshot(log, offset)
-    begin, at = (log.segments[0], 0) if known is None else log.place_of(known)
+    begin, at = (log.segments[0], 0) if known is None else log.position_of(known)
     return _bytes_from(log, begin.base_offset, at) - _bytes_from(log, segment.base_offset, position) > FAR_BYTES
 
 

@@ -80,7 +80,7 @@ class Move:
                 return log.end_offset - max(segment.base_offset, log.start_offset)
         return log.end_offset - log.written_offset
 
-    def go_on(self) -> None:
+    def advance(self) -> None:
         """Start the next step, unless one is running."""
         if self._busy or self.over:
             return
@@ -93,7 +93,7 @@ class Move:
             self._busy = True
             self._copy()
         else:
-            self.source.writer.when_free(log, self._hold)
+            self.source.writer.between_writes(log, self._hold)
 
     def end(self) -> None:
         """Cancel the move; the partition stays where it is."""
@@ -107,7 +107,7 @@ class Move:
     def _sweep(self) -> None:
         """Delete the copy, once nothing writes to it."""
         if not self.target.offline and self.target.files.exists(self._path):
-            self.target.removals.tree(self._path, 0)
+            self.target.deleter.tree(self._path, 0)
 
     # Copying.
 
@@ -142,7 +142,7 @@ class Move:
                 start = there.get(segment, 0)
                 end = min(segment.size, start + room)
                 if end > start:
-                    held.append(segment.borrowed())
+                    held.append(segment.borrow_file())
                     path = f"{self._path}/{names.segment_file(segment.base_offset, names.LOG_SUFFIX)}"
                     pieces.append(Piece(held[-1], path, start, end))
                     there[segment] = end
@@ -150,12 +150,12 @@ class Move:
         except OSError:
             _release(held)
             raise
-        beside = [each for each in self._beside(there) if self._small.get(each[0]) != each[2]]
+        beside = [each for each in self._auxiliary_files(there) if self._small.get(each[0]) != each[2]]
         small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in beside]
         # A checkpoint may extend an index during the copy, so record the planned size.
         return Round(pieces, small, gone), held, _There(there, {what: size for what, _, size in beside})
 
-    def _beside(self, there: dict[Segment, int]) -> Iterator[tuple[object, str, int]]:
+    def _auxiliary_files(self, there: dict[Segment, int]) -> Iterator[tuple[object, str, int]]:
         """(key, path, size) of the indexes of fully copied segments and of the snapshots; a size of -1 means all."""
         for segment in self.log.segments:
             if there.get(segment, 0) == segment.size:
@@ -201,45 +201,45 @@ class Move:
             or self.over
             or log.deleted
             or log.offline
-            or log.epochs_under_way
+            or log.pending_epoch_writes
             or not settled
-            or self._moves.is_cleaned(log)
+            or self._moves.is_being_cleaned(log)
         ):
             return
         self._busy = self.swapping = True
-        self.source.writer.hold(log)
-        log.epochs_under_way += 1  # so that no checkpoint touches its files
+        self.source.writer.pause(log)
+        log.pending_epoch_writes += 1  # so that no checkpoint touches its files
         # Wait for the file operations that are already queued.
-        self.source.in_background(_nothing, self._quiet)
+        self.source.in_background(_nothing, self._save_start_offset)
 
-    def _quiet(self, _: object, _failure: BaseException | None) -> None:
+    def _save_start_offset(self, _: object, _failure: BaseException | None) -> None:
         """Persist the log start offset in the target first, or deleted records could reappear."""
         checkpoints = self.source.checkpoints
         self._start = self.log.start_offset
         self._point = max(checkpoints.recovery_points.get(self.key, 0), checkpoints.written_points.get(self.key, 0))
         self.target.arriving.add(self.log)
-        self.target.when_starts_saved(self._save_point)
+        self.target.when_start_offsets_saved(self._save_point)
 
     def _save_point(self, saved: bool) -> None:
         if saved and self._point and not self.log.deleted:
-            self.target.checkpoints.vouch(self.key, self._point, self._begin_arrival)
+            self.target.checkpoints.set_recovery_point(self.key, self._point, self._begin_final_copy)
         else:
-            self._begin_arrival(saved)
+            self._begin_final_copy(saved)
 
-    def _begin_arrival(self, saved: bool) -> None:
+    def _begin_final_copy(self, saved: bool) -> None:
         log, files = self.log, self.target.files
         if log.deleted or log.offline or not saved:
-            self._arrived([], None, failure=StorageError("one of the directories cannot be used"))
+            self._swap_done([], None, failure=StorageError("one of the directories cannot be used"))
             return
         name = names.partition_directory(log.topic, log.partition)
         try:
             if not files.exists(log.directory):  # nothing was ever written
-                self._arrived([], None)
+                self._swap_done([], None)
                 return
             files.make_directory(self._path)
             work, held, _ = self._round(1 << 62)
         except OSError as error:
-            self._arrived([], None, failure=error)
+            self._swap_done([], None, failure=error)
             return
         moved = names.moving_directory(log.topic, log.partition, self.source.random(16), names.MOVED_SUFFIX)
         contents = [
@@ -259,18 +259,20 @@ class Move:
             f"{self.source.path}/{moved}",
             f"{self.target.path}/{name}",
         )
-        self._moves.worker.submit(partial(arrive, log.lend_files(), arrival), partial(self._arrived, held, arrival))
+        self._moves.worker.submit(
+            partial(arrive, log.exclusive_files(), arrival), partial(self._swap_done, held, arrival)
+        )
 
-    def _arrived(
+    def _swap_done(
         self, held: list[OpenFile], arrival: Arrival | None, _: object = None, failure: BaseException | None = None
     ) -> None:
         """Finish the swap: it has either succeeded or changed nothing."""
         _release(held)
         log, source = self.log, self.source
         self.target.arriving.discard(log)
-        log.epochs_under_way -= 1
+        log.pending_epoch_writes -= 1
         self.swapping = self._busy = False
-        source.writer.let_go(log)
+        source.writer.unpause(log)
         if failure is not None or log.deleted:
             self.target.checkpoints.forget(log)
             self.target.erase_offsets(log, pointed=self._point > 0)
@@ -288,20 +290,20 @@ class Move:
             source.writer.resume(log)
             self._failed(failure)
         elif not log.offline:
-            self._settle_in()
+            self._switch_directory()
             if arrival is not None:
-                source.removals.tree(arrival.moved, 0)
+                source.deleter.tree(arrival.moved, 0)
         for writer, newcomer in self.newcomers:
-            writer.let_go(newcomer)
+            writer.unpause(newcomer)
             writer.resume(newcomer)
 
     def _take_back(self) -> None:
         """Give background jobs access to the old directory again, and repeat syncs whose result is unknown."""
         log = self.log
         log.fence()
-        log.await_sync()
+        log.mark_unsynced()
         if log.durable and log.unsynced:
-            log.keeper.request_sync(log)
+            log.writer.request_sync(log)
 
     def _remove(self, directory: LogDirectory, path: str) -> None:
         """Delete the directory of a partition that was deleted during the swap, freeing its name at once."""
@@ -309,9 +311,9 @@ class Move:
             return
         name = names.deleted_directory(*self.key, directory.random(16))
         directory.files.rename(path, f"{directory.path}/{name}")
-        directory.removals.tree(f"{directory.path}/{name}", 0)
+        directory.deleter.tree(f"{directory.path}/{name}", 0)
 
-    def _settle_in(self) -> None:
+    def _switch_directory(self) -> None:
         """Switch the log to the target directory."""
         log, source, target, key = self.log, self.source, self.target, self.key
         pointed = source.checkpoints.recovery_points.get(key, 0) > 0
@@ -319,8 +321,8 @@ class Move:
         for each in (source.checkpoints, source.writer.durable_rounds, source.writer.background_rounds):
             each.forget(log)
         log.relocate(f"{target.path}/{names.partition_directory(*key)}")
-        log.keeper = target.writer
-        log.refuse_appends(target.writer.refusal(log))
+        log.writer = target.writer
+        log.reject_appends(target.writer.refusal(log))
         log.unsynced.clear()
         log.fence()
         target.logs[key] = log
@@ -334,7 +336,7 @@ class Move:
         self._moves.ended(self)
         self._moves.on_moved(log, target)
         if log.start_offset != self._start:
-            target.when_starts_saved(_unheard)  # retention advanced it meanwhile
+            target.when_start_offsets_saved(_unheard)  # retention advanced it meanwhile
         if log.listener is not None:
             log.listener.on_synced()
 
@@ -346,7 +348,7 @@ class Moves:
         self, worker: Worker, clock: Clock, rate: Callable[[], int], is_cleaned: Callable[[PartitionLog], bool]
     ) -> None:
         self.worker = worker
-        self.is_cleaned = is_cleaned
+        self.is_being_cleaned = is_cleaned
         self.on_moved: Callable[[PartitionLog, LogDirectory], None] = _ignore
         self._clock = clock
         self._rate = rate
@@ -377,27 +379,27 @@ class Moves:
             going.end()
         if target is not source:
             move = self._moves[key] = Move(log, source, target, self)
-            move.go_on()
+            move.advance()
 
     def made(self, log: PartitionLog, directory: LogDirectory) -> None:
         """Pause a new log while a deleted log of the same name is still being swapped."""
         move = self._moves.get((log.topic, log.partition))
         if move is not None and move.swapping:
-            directory.writer.hold(log)
+            directory.writer.pause(log)
             move.newcomers.append((directory.writer, log))
 
     def tick(self, now_ms: int) -> None:
         """Continue waiting moves. Call it often, with monotonic time."""
         if not self._stopped and now_ms >= self._due_ms:
             for move in list(self._moves.values()):
-                move.go_on()
+                move.advance()
 
     def round_done(self, move: Move, size: int) -> None:
         """Account for `size` copied bytes, and continue if the rate allows it."""
         now_ms = self._clock.monotonic_ms()
         self._due_ms = max(self._due_ms, now_ms) + size * 1000 // max(self._rate(), 1)
         if now_ms >= self._due_ms and not self._stopped:
-            move.go_on()
+            move.advance()
 
     def ended(self, move: Move) -> None:
         """Forget a completed or cancelled move, and start one that was requested meanwhile."""

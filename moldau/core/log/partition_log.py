@@ -83,7 +83,7 @@ class Keeper(Protocol):
 
     newest: Newest | None
 
-    def touched(self, log: PartitionLog) -> None:
+    def mark_dirty(self, log: PartitionLog) -> None:
         """`log` has buffered appends."""
 
     def write_at_once(self, append: Callable[[], None]) -> None:
@@ -101,7 +101,7 @@ class Keeper(Protocol):
     def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
         """The log start offset advanced; delete the files of `gone`."""
 
-    def lose(self, problem: str) -> None:
+    def mark_offline(self, problem: str) -> None:
         """Take the log directory offline."""
 
 
@@ -111,13 +111,13 @@ class PartitionLog(StoredLog):
     __slots__ = (
         "_active",
         "_append_time",
+        "_buffered",
+        "_buffered_start",
         "_clock",
         "_epoch",
-        "_gather",
-        "_gather_start",
+        "_exclusive_files",
         "_index_at",
         "_last_allowed",
-        "_lent_files",
         "_mark",
         "_max_bytes",
         "_parts",
@@ -130,22 +130,20 @@ class PartitionLog(StoredLog):
         "appended_batches",
         "appended_bytes",
         "captured",
-        "closed_in_order",
+        "closed_cleanly",
         "config",
         "deleted",
         "durable",
-        "epochs_under_way",
+        "file_pending",
         "generation",
         "held",
-        "identified",
         "in_flight",
-        "keeper",
         "last_watermark",
         "least_end",
         "listener",
-        "long_cut",
         "offline",
         "partition",
+        "pending_epoch_writes",
         "producers",
         "recovered_end",
         "replicated_offset",
@@ -154,11 +152,13 @@ class PartitionLog(StoredLog):
         "snapshots",
         "topic",
         "topic_id",
+        "topic_id_written",
+        "truncation",
         "under_replicated",
         "unindexed",
-        "unmade",
         "unsynced",
         "worker_files",
+        "writer",
     )
 
     def __init__(
@@ -177,7 +177,7 @@ class PartitionLog(StoredLog):
         self.partition = partition
         self.topic_id = topic_id
         self._clock = clock
-        self.keeper = writer
+        self.writer = writer
         self.producers = ProducerStates()
         self.listener: LogListener | None = None
         self.offline = False
@@ -188,12 +188,12 @@ class PartitionLog(StoredLog):
         self.least_end = LONG_MAX  # the lowest end offset after a truncation, until a reader resets it
         self.append_time = NO_TIMESTAMP  # the last batch's LogAppendTime; -1 with CreateTime
         self.appended_batches = self.appended_bytes = 0  # written since it was opened
-        self.closed_in_order = False  # its files were complete and synced when it was loaded
+        self.closed_cleanly = False  # its files were complete and synced when it was loaded
         self.recovered_end = -1  # the end offset after a crash, which may have lost uncheckpointed records
-        self.identified = False  # partition.metadata is written, though maybe not synced
-        self.unmade = False  # its segment file must be created although it is empty
+        self.topic_id_written = False  # partition.metadata is written, though maybe not synced
+        self.file_pending = False  # its segment file must be created although it is empty
         self.in_flight: Run | None = None  # the write that the write thread has
-        self.long_cut: RunningTruncation | None = None  # no appends meanwhile
+        self.truncation: RunningTruncation | None = None  # no appends meanwhile
         self.held = False  # its buffer waits for a sync round or a checkpoint
         self.unsynced: dict[Segment, None] = {}  # segments written to since their last sync
         self.unindexed: dict[Segment, None] = {}  # segments with unwritten index entries
@@ -201,15 +201,15 @@ class PartitionLog(StoredLog):
         self.snapshot_offsets: dict[int, bool] = {}  # existing producer snapshots: whether known to be valid
         self.snapshots: list[tuple[int, bytes]] = []  # producer snapshots that a checkpoint is to write
         self.rolled = False
-        self.epochs_under_way = 0  # background writes of its epoch checkpoint; blocks checkpoints
+        self.pending_epoch_writes = 0  # background writes of its epoch checkpoint; blocks checkpoints
         self.generation = 0  # incremented by `fence`, which invalidates background work
         self.worker_files = FencedFiles(files)  # for background jobs
-        self._lent_files: FencedFiles | None = None
+        self._exclusive_files: FencedFiles | None = None
         self._refusal: Refusal | None = None
         self._unsynced_since_ms: int | None = None
-        self._gather: list[Buffer] = []
+        self._buffered: list[Buffer] = []
         self._parts: list[Part] = []
-        self._gather_start = 0
+        self._buffered_start = 0
         self._mark = (NO_TIMESTAMP, 0)
         self._position: int = 0
         self._epoch: int = -1
@@ -219,7 +219,7 @@ class PartitionLog(StoredLog):
 
     def adopt(self, segments: list[Segment], start: int, end: int, epochs: LeaderEpochs) -> None:
         """Take over the state that recovery loaded."""
-        self.keeper.newest = None  # its offsets may be reused
+        self.writer.newest = None  # its offsets may be reused
         self.segments = segments
         self.leader_epochs = epochs
         self.start_offset = start
@@ -229,7 +229,7 @@ class PartitionLog(StoredLog):
         self._positions.clear()
         self._activate()
 
-    def forget_files(self) -> None:
+    def reset_file_state(self) -> None:
         """Reset the file state after a truncation, before the log is reloaded."""
         self.close()
         self._opened.clear()
@@ -247,20 +247,20 @@ class PartitionLog(StoredLog):
         captured, self.captured = self.captured, []
         self.unindexed.update((segment, None) for segment in captured if segment in self.segments)
 
-    def lend_files(self) -> FencedFiles:
+    def exclusive_files(self) -> FencedFiles:
         """Give the caller exclusive background access to the files, until the next `fence`."""
         self.fence()
-        self._lent_files, self.worker_files = self.worker_files, FencedFiles(self.files)
+        self._exclusive_files, self.worker_files = self.worker_files, FencedFiles(self.files)
         self.worker_files.fence()
-        return self._lent_files
+        return self._exclusive_files
 
     def _fence_all(self) -> None:
         self.worker_files.fence()
-        if self._lent_files is not None:
-            self._lent_files.fence()
-            self._lent_files = None
+        if self._exclusive_files is not None:
+            self._exclusive_files.fence()
+            self._exclusive_files = None
 
-    def await_sync(self) -> None:
+    def mark_unsynced(self) -> None:
         """Mark everything after the synced offset as unsynced, as if it had just been written."""
         for segment, following in zip(self.segments, [*self.segments[1:], None], strict=True):
             if segment.size and (following is None or following.base_offset > self.synced_offset):
@@ -277,7 +277,7 @@ class PartitionLog(StoredLog):
         self._time_limit = timestamps.BELOW_ALL  # the next append recomputes it
         self._roll_at = config.segment_size
         if self.durable and self.synced_offset < self.written_offset:
-            self.keeper.request_sync(self)
+            self.writer.request_sync(self)
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
@@ -307,7 +307,7 @@ class PartitionLog(StoredLog):
             or max_timestamp > self._time_limit
             or self._refusal is not None
         ):
-            changed = self._unusual(batch, internal=internal, transactional=transactional)
+            changed = self._append_slow_path(batch, internal=internal, transactional=transactional)
             if isinstance(changed, Refusal):
                 return changed
             length, crc, max_timestamp, tail = changed
@@ -327,7 +327,7 @@ class PartitionLog(StoredLog):
         position = self._position
         if position + size > self._roll_at or last > self._last_allowed:
             position = self._roll(offset)
-        if not self._gather:
+        if not self._buffered:
             self._begin(position)
         segment = self._active
         if max_timestamp > segment.max_timestamp:
@@ -338,7 +338,7 @@ class PartitionLog(StoredLog):
         if leader_epoch > self._epoch:
             self.leader_epochs.assign(leader_epoch, offset)
             self._epoch = leader_epoch
-        self._gather += (_pack_head(offset, length, leader_epoch, MAGIC, crc), tail)
+        self._buffered += (_pack_head(offset, length, leader_epoch, MAGIC, crc), tail)
         self._position = position + size
         self.end_offset = last + 1
         return offset
@@ -355,7 +355,7 @@ class PartitionLog(StoredLog):
         position = self._position
         if position + size > self._roll_at or last > self._last_allowed:
             position = self._roll(self.end_offset)
-        if not self._gather:
+        if not self._buffered:
             self._begin(position)
         segment = self._active
         if producer_id >= 0:
@@ -368,7 +368,7 @@ class PartitionLog(StoredLog):
         if epoch > self._epoch:
             self.leader_epochs.assign(epoch, base)
             self._epoch = epoch
-        self._gather += (head, tail)
+        self._buffered += (head, tail)
         self._position = position + size
         self.end_offset = last + 1
         return None
@@ -384,41 +384,41 @@ class PartitionLog(StoredLog):
 
         `file_pending` is cleared when that has succeeded or failed.
         """
-        self.unmade = True
+        self.file_pending = True
         self._begin(0)
 
     def offset_for_timestamp(self, timestamp: int, upto: int) -> Found | None:
         """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
-        with self.noting_damage():
+        with self.recording_damage():
             return times.first_since(self, timestamp, upto)
 
     def max_timestamp(self, upto: int) -> Found | None:
         """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData."""
-        with self.noting_damage():
+        with self.recording_damage():
             return times.newest(self, upto)
 
-    def cut_to(self, offset: int) -> None:
+    def truncate_async(self, offset: int) -> None:
         """Like `truncate_to`, but a slow truncation continues in the background while `truncation` is set.
 
         Nothing may be read after `offset` any more. Raises OSError.
         """
-        if offset < self.end_offset and self.long_cut is None:
-            self.keeper.truncate_async(self, offset)
+        if offset < self.end_offset and self.truncation is None:
+            self.writer.truncate_async(self, offset)
 
-    def finish_cut(self) -> None:
+    def finish_truncation(self) -> None:
         """Complete or cancel a background truncation before a role change. The log is then consistent or offline."""
-        if self.long_cut is not None:
-            self.long_cut.finish()
+        if self.truncation is not None:
+            self.truncation.finish()
 
     def truncate_to(self, offset: int) -> None:
         """Remove the batch that contains `offset` and all later ones. Blocks. Raises OSError.
 
         No write may be pending: the caller waits until `written_offset` equals `end_offset`.
         """
-        if self.in_flight is not None or self._gather:
+        if self.in_flight is not None or self._buffered:
             raise InvariantBroken(f"{self.directory} is truncated while a write is pending")
         if offset < self.end_offset:  # so something is written, and the directory exists
-            self.keeper.truncate(self, max(offset, self.start_offset))
+            self.writer.truncate(self, max(offset, self.start_offset))
 
     def advance_start_offset(self, offset: int) -> None:
         """Advance the log start offset. Segments entirely below it are deleted in the background."""
@@ -438,7 +438,7 @@ class PartitionLog(StoredLog):
         for segment in gone:
             self.unsynced.pop(segment, None)
             self.unindexed.pop(segment, None)
-        self.keeper.start_moved(self, gone)
+        self.writer.start_moved(self, gone)
 
     @property
     def committed_offset(self) -> int:
@@ -449,18 +449,18 @@ class PartitionLog(StoredLog):
     def untouched(self) -> bool:
         """Whether its files are unchanged since a clean shutdown, so that the next one need not write them."""
         changed = self.appended_batches or self.generation or self.unindexed or self.unsynced or self.snapshots
-        return self.closed_in_order and not changed
+        return self.closed_cleanly and not changed
 
     @property
-    def gathered(self) -> int:
+    def buffered_bytes(self) -> int:
         """The buffered bytes that the writer has not taken yet."""
-        if not self._gather:
+        if not self._buffered:
             return 0
-        size = self._position - self._gather_start
+        size = self._position - self._buffered_start
         return size + sum(part.size for part in self._parts) if self._parts else size
 
     @property
-    def makes_file(self) -> bool:
+    def creates_file(self) -> bool:
         """Whether writing the buffer creates a file."""
         segment = self._active
         return segment.file is None and segment.size == 0
@@ -475,7 +475,9 @@ class PartitionLog(StoredLog):
             self._roll(self.end_offset)
         return self._active
 
-    def _unusual(self, batch: Buffer, *, internal: bool, transactional: bool) -> Refusal | tuple[int, int, int, Buffer]:
+    def _append_slow_path(
+        self, batch: Buffer, *, internal: bool, transactional: bool
+    ) -> Refusal | tuple[int, int, int, Buffer]:
         """The slow path of `append`: returns a rejection, or the (length, CRC, max timestamp, tail) to append."""
         if self._refusal is not None:
             return self._refusal
@@ -516,10 +518,10 @@ class PartitionLog(StoredLog):
 
     def _begin(self, position: int) -> None:
         """Start buffering: this is the first batch since the last write or roll."""
-        self._gather_start = position
+        self._buffered_start = position
         if not self._parts:
             self._mark = (self._active.max_timestamp, self._active.max_timestamp_offset)
-            self.keeper.touched(self)
+            self.writer.mark_dirty(self)
 
     def _index(self, position: int, last_offset: int, max_timestamp: int) -> None:
         """Add index entries, and run the checks that need not run for every batch."""
@@ -539,7 +541,7 @@ class PartitionLog(StoredLog):
                     self._roll_at = 0
         self._index_at = position + min(config.index_interval_bytes, LOOK_BYTES) + 1
         if self.held or self.in_flight is not None:
-            self.keeper.touched(self)  # lets the writer enforce its buffer limit
+            self.writer.mark_dirty(self)  # lets the writer enforce its buffer limit
 
     # Rolling.
 
@@ -549,12 +551,12 @@ class PartitionLog(StoredLog):
             self._roll_at = self.config.segment_size
             return 0
         self.seal()
-        if self._gather:
-            size = self._position - self._gather_start
-            self._parts.append(Part(self._active, self._gather_start, self._gather, size))
-            self._gather = []
+        if self._buffered:
+            size = self._position - self._buffered_start
+            self._parts.append(Part(self._active, self._buffered_start, self._buffered, size))
+            self._buffered = []
         elif self.in_flight is None:
-            self.give_up_room(self._active)
+            self.trim_preallocation(self._active)
         # The next batch has already updated the producer state, but does not belong in this snapshot.
         self.snapshots.append((offset, self.producers.encode_snapshot(self.producers.before(offset))))
         if self._active.file is not None and self._active not in self._opened:
@@ -587,9 +589,9 @@ class PartitionLog(StoredLog):
             indexed = last[1] if last is not None else 0
             self._index_at = indexed + min(self.config.index_interval_bytes, LOOK_BYTES) + 1
 
-    def newest_from(self, offset: int) -> list[Buffer] | None:
+    def last_write_from(self, offset: int) -> list[Buffer] | None:
         """The buffers of the last write, if it covers exactly the records from `offset` on."""
-        newest = self.keeper.newest
+        newest = self.writer.newest
         if (
             newest is None
             or newest.log is not self
@@ -602,29 +604,29 @@ class PartitionLog(StoredLog):
 
     # Called by the writer.
 
-    def write_gather(self) -> int:
+    def write_buffered(self) -> int:
         """Fast path: write the buffer with one call if the file is open and there was no roll.
 
         Returns the number of batches, or 0 if nothing changed. Raises OSError; the caller must then roll back the
         buffer.
         """
-        segment, gather = self._active, self._gather
+        segment, gather = self._active, self._buffered
         file, pieces = segment.file, len(gather)
         if file is None or self._parts or pieces > GATHER_MAX:
             return 0
-        size = self._position - self._gather_start
+        size = self._position - self._buffered_start
         if segment.preallocation is not None:
-            segment.preallocation.write(gather, self._gather_start)
+            segment.preallocation.write(gather, self._buffered_start)
         elif self.files.writev(file.handle, gather if pieces == _ONE_BATCH else joined(gather, size)) != size:
-            self.files.truncate(file.handle, self._gather_start)
+            self.files.truncate(file.handle, self._buffered_start)
             return 0
         segment.size = self._position
         self.unsynced[segment] = self.unindexed[segment] = None
         end_offset = self.end_offset
-        self.keeper.newest = Newest(self, self.written_offset, end_offset, gather) if size <= NEWEST_MAX else None
+        self.writer.newest = Newest(self, self.written_offset, end_offset, gather) if size <= NEWEST_MAX else None
         self.written_offset = end_offset
         self.written_at = (segment, segment.size)
-        self._gather = []
+        self._buffered = []
         if self.producers.undo:
             self.producers.undo = []
         return pieces // _ONE_BATCH
@@ -632,36 +634,36 @@ class PartitionLog(StoredLog):
     def source(self) -> Source:
         return Source(self.worker_files, self.topic_id, empty=not self.segments[0].size)
 
-    def take_run(self) -> Run:
+    def take_pending_write(self) -> Run:
         """Take the buffer as one write. It may be empty only if `file_pending` is set."""
-        size = self._position - self._gather_start
-        self._parts.append(Part(self._active, self._gather_start, self._gather, size))
+        size = self._position - self._buffered_start
+        self._parts.append(Part(self._active, self._buffered_start, self._buffered, size))
         run = Run(self.source(), self._parts, self.end_offset, self._mark, self.producers.undo)
-        self._gather, self._parts = [], []
+        self._buffered, self._parts = [], []
         self.producers.undo = []
         return run
 
-    def run_written(self, run: Run) -> None:
+    def write_completed(self, run: Run) -> None:
         """Update the log after `run` was written."""
-        self.identified, self.unmade = True, False
-        self.keeper.newest = None
+        self.topic_id_written, self.file_pending = True, False
+        self.writer.newest = None
         for part in run.parts:
             segment = part.segment
             segment.size = part.position + part.size
             self.unsynced[segment] = self.unindexed[segment] = None
             if segment is not self._active:
-                self.give_up_room(segment)
+                self.trim_preallocation(segment)
                 if segment not in self._opened:
                     self._keep_open(segment)
         self.written_offset = run.end_offset
         self.written_at = (segment, segment.size)
 
-    def run_failed(self, run: Run) -> None:
+    def write_failed(self, run: Run) -> None:
         """Roll the log back to before `run`, dropping later buffered appends too. The files are already rolled back."""
-        self.unmade = False
-        self.producers.take_back(run.undo + self.producers.undo)
+        self.file_pending = False
+        self.producers.roll_back(run.undo + self.producers.undo)
         self.producers.undo = []
-        self._gather, self._parts = [], []
+        self._buffered, self._parts = [], []
         written = self.written_offset
         while self.segments[-1].base_offset > written:
             self.segments.pop().close()
@@ -675,21 +677,21 @@ class PartitionLog(StoredLog):
         self.end_offset = written
         self._activate()
 
-    def make_room(self) -> None:
+    def preallocate(self) -> None:
         """Preallocate space in the active segment. No write may be in flight."""
         segment = self._active
         if segment.preallocation is None and segment.size:
             segment.preallocation = Room(self.files, segment.path(), segment.size)
 
-    def give_up_room(self, segment: Segment | None = None) -> None:
+    def trim_preallocation(self, segment: Segment | None = None) -> None:
         """Trim the preallocated space of `segment` (default: the active one). No write to it may be pending."""
         segment = segment or self._active
         if segment.preallocation is None:
             return
         try:
-            segment.preallocation.give_up(segment.size)
+            segment.preallocation.trim(segment.size)
         except OSError as error:
-            self.keeper.lose(f"{segment.path()} cannot be trimmed to its content: {error}")
+            self.writer.mark_offline(f"{segment.path()} cannot be trimmed to its content: {error}")
             return
         segment.preallocation = None
         self.unsynced[segment] = None  # or a power loss could restore zeros in the middle of the log
@@ -703,7 +705,7 @@ class PartitionLog(StoredLog):
             self._unsynced_since_ms = now_ms
         return now_ms - self._unsynced_since_ms >= self.config.flush_ms
 
-    def refuse_appends(self, refusal: Refusal | None) -> None:
+    def reject_appends(self, refusal: Refusal | None) -> None:
         """Reject all appends with `refusal`, or accept them again for None. An offline log is unaffected."""
         if not self.offline:
             self._refusal = refusal
@@ -712,7 +714,7 @@ class PartitionLog(StoredLog):
         """After a disk failure: reject all appends permanently and drop the buffer."""
         self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         self.offline = True
-        self._gather, self._parts = [], []
+        self._buffered, self._parts = [], []
         self.in_flight = None
         self.held = False
 
@@ -721,7 +723,7 @@ class PartitionLog(StoredLog):
         self._refusal = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.deleted = self.offline = True
         self._fence_all()
-        self._gather, self._parts = [], []
+        self._buffered, self._parts = [], []
         self.unsynced.clear()
         if self.in_flight is None:
             self.close()  # otherwise when the write thread is done

@@ -213,12 +213,12 @@ def read_written_points(files: Files, root: str) -> dict[Key, int]:
 class Exposure:
     """Counts what a start after a crash would have to scan. The writer adds to it and checkpoints catch up."""
 
-    __slots__ = ("cost", "due", "vouched", "written")
+    __slots__ = ("checkpointed", "cost", "due", "written")
 
     def __init__(self) -> None:
         self.written = 0  # bytes, since the directory was opened
         self.cost = 0  # bytes written or scanned at startup, plus an overhead per batch
-        self.vouched = 0  # the cost as of the last checkpoint that is done
+        self.checkpointed = 0  # the cost as of the last checkpoint that is done
         self.due = NEVER  # the cost at which the next checkpoint is taken
 
 
@@ -241,7 +241,7 @@ class Checkpoints:
         self._root = root
         self._call_soon = call_soon
         self._boot_id = files.boot_id()
-        self._exposure = exposure
+        self._uncheckpointed = exposure
         self._recovery_due = config.recovery_checkpoint_bytes
         self._captured_cost = 0
         self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
@@ -249,7 +249,7 @@ class Checkpoints:
         self._written: list[Capture] = []
         self._filed: dict[PartitionLog, tuple[int, int]] = {}  # generation and batch count of its files
         self._pointed: dict[PartitionLog, int] = {}  # batch count at a checkpoint that skipped its files
-        self._unpromoted: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
+        self._unsynced_paths: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
         self._stage = "idle"
         self._force_recovery = False
         self._waits: list[Callable[[bool], None]] = []
@@ -258,7 +258,7 @@ class Checkpoints:
         self.recovery_points: dict[Key, int] = {}
         self.written_points: dict[Key, int] = {}
         self.filesystem_handle: int | None = None
-        self.by_filesystem_at = 0
+        self.syncfs_threshold = 0
         self.logs: Callable[[], list[PartitionLog]] = list
         self.on_failure: Callable[[str], None] = _complain
         self.on_idle: Callable[[], None] = _nothing
@@ -276,7 +276,7 @@ class Checkpoints:
 
     def start(self, scanned: int, recovery: Offsets, written: Offsets) -> None:
         """Initialize from the points found at startup, where `scanned` bytes were scanned."""
-        exposure = self._exposure
+        exposure = self._uncheckpointed
         exposure.cost = scanned
         exposure.due = self._next_due()
         self.recovery_points = dict(recovery)
@@ -290,7 +290,7 @@ class Checkpoints:
         if self._stage != "idle" or self.stopped:
             return
         self._stage = "capture"
-        exposure = self._exposure
+        exposure = self._uncheckpointed
         exposure.due = NEVER
         self._captured_cost = exposure.cost
         pointed = self._pointed.get
@@ -301,7 +301,7 @@ class Checkpoints:
         # Not in this turn: the writer may be in the middle of taking what it will write.
         self._call_soon(self._capture_some)
 
-    def vouch(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
+    def set_recovery_point(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
         """Persist the recovery point of a log that is moving here, then call `then` with whether that succeeded.
 
         It must be durable before the log arrives: recovery treats a gap between segments as a loss, unless it is below
@@ -315,13 +315,13 @@ class Checkpoints:
         self._waits.append(then)
         self.take(recovery=True)
         if self.stopped:
-            self.give_up_waits()
+            self.fail_waiters()
 
     def unsynced_files(self) -> list[PartitionPaths]:
         """The files that checkpoints wrote since the recovery points last advanced; they may not be synced."""
-        return [PartitionPaths(log.worker_files, list(paths)) for log, paths in self._unpromoted.items()]
+        return [PartitionPaths(log.worker_files, list(paths)) for log, paths in self._unsynced_paths.items()]
 
-    def give_up_waits(self) -> None:
+    def fail_waiters(self) -> None:
         """Fail the callbacks of `when_saved`."""
         waits, self._waits = self._waits, []
         for then in waits:
@@ -330,7 +330,7 @@ class Checkpoints:
     def forget(self, log: PartitionLog) -> None:
         """Drop the points of a log that was deleted or moved away."""
         key = (log.topic, log.partition)
-        for known in (self._unpromoted, self._filed, self._pointed):
+        for known in (self._unsynced_paths, self._filed, self._pointed):
             known.pop(log, None)
         self.written_points.pop(key, None)
         self._call_soon(self.round_done)  # a checkpoint may wait for a sync of it that will not come
@@ -373,7 +373,7 @@ class Checkpoints:
         for log in part:
             if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
                 continue  # deleted, offline or moved to another log directory
-            if log.epochs_under_way or not log.leader_epochs.saved:
+            if log.pending_epoch_writes or not log.leader_epochs.saved:
                 continue  # its leader epochs are being saved; the next checkpoint takes it
             captures.append(self._capture(log))
         self._worker.submit(partial(write_captures, captures), partial(self._captured, captures))
@@ -422,16 +422,16 @@ class Checkpoints:
         for taken in ready:
             log = taken.log
             self.written_points[log.topic, log.partition] = taken.offset
-            self._unpromoted.setdefault(log, {}).update(dict.fromkeys(taken.paths))
+            self._unsynced_paths.setdefault(log, {}).update(dict.fromkeys(taken.paths))
         forced = self._force_recovery
-        recovery = forced or self._exposure.cost >= self._recovery_due
+        recovery = forced or self._uncheckpointed.cost >= self._recovery_due
         before = self._recovery_content
         parts = self._promote() if recovery else []
         # Nothing was synced since the last time (page-cache logs sync at rolls only): then there is nothing to write,
         # and no sync that the next writes would have to wait for.
         recovery = recovery and (self._recovery_content != before or not self._recovery_saved)
         self._recovery_saved = self._recovery_saved and not recovery
-        filesystem = self.filesystem_handle if sum(len(part.paths) for part in parts) > self.by_filesystem_at else None
+        filesystem = self.filesystem_handle if sum(len(part.paths) for part in parts) > self.syncfs_threshold else None
         points = self._encode_points()
         content = self._recovery_content if recovery else None
         stale = [PartitionPaths(taken.files, self._stale_snapshots(taken.log)) for taken in ready]
@@ -443,9 +443,9 @@ class Checkpoints:
     def _promote(self) -> list[PartitionPaths]:
         """Advance the recovery points to what is synced and checkpointed. Returns the files to sync first."""
         self._force_recovery = False
-        self._recovery_due = self._exposure.cost + self._config.recovery_checkpoint_bytes
+        self._recovery_due = self._uncheckpointed.cost + self._config.recovery_checkpoint_bytes
         parts: list[PartitionPaths] = []
-        for log, unsynced in list(self._unpromoted.items()):
+        for log, unsynced in list(self._unsynced_paths.items()):
             key = (log.topic, log.partition)
             written = self.written_points.get(key, 0)
             point = min(log.synced_offset, written)
@@ -454,7 +454,7 @@ class Checkpoints:
                 self.recovery_points[key] = point
                 parts.append(PartitionPaths(log.worker_files, list(unsynced)))
             if log.deleted or (rises and point >= written):  # else the next point that rises needs them synced
-                del self._unpromoted[log]
+                del self._unsynced_paths[log]
         self._recovery_content = encode_offsets(self.recovery_points)
         return parts
 
@@ -491,9 +491,9 @@ class Checkpoints:
     def _end(self) -> None:
         self._stage = "idle"
         if self.stopped:
-            self.give_up_waits()
-        exposure = self._exposure
-        exposure.vouched = self._captured_cost
+            self.fail_waiters()
+        exposure = self._uncheckpointed
+        exposure.checkpointed = self._captured_cost
         exposure.due = self._next_due()
         self.taken += 1
         self.on_idle()

@@ -60,7 +60,7 @@ class Transaction(NamedTuple):
     timestamp: int
 
     @property
-    def begins_anew(self) -> bool:
+    def restarts_sequence(self) -> bool:
         """Whether the producer's next sequence must be 0 if the log has none of its batches."""
         return self.coordinator_epoch >= 0 and self.first_offset != ANY_SEQUENCE
 
@@ -88,7 +88,7 @@ class ProducerStates:
     producer continue after a rejected batch.
     """
 
-    __slots__ = ("_looked_ms", "_newest", "_states", "gaps", "taken_back", "transactions", "undo", "unstable")
+    __slots__ = ("_looked_ms", "_newest", "_states", "gaps", "rolled_back", "transactions", "undo", "unstable")
 
     def __init__(self) -> None:
         self._states: dict[int, State] = {}
@@ -99,7 +99,7 @@ class ProducerStates:
         self.gaps = False
         self.undo: list[Undo] = []
         # From the last rollback, by producer: epoch, first sequence, and the sequence after the last.
-        self.taken_back: dict[int, tuple[int, int, int]] = {}
+        self.rolled_back: dict[int, tuple[int, int, int]] = {}
         self.transactions: dict[int, Transaction] = {}  # by producer id
         # Maps first offsets, oldest first, to the offset after the marker, or OPEN.
         self.unstable: dict[int, int] = {}
@@ -166,7 +166,7 @@ class ProducerStates:
         else:
             self._states[producer_id] = (epoch, (*old[1][1 - BATCHES_KEPT :], batch))
 
-    def replay_begun(self, producer_id: int, epoch: int, base_offset: int, timestamp: int) -> None:
+    def replay_txn_begin(self, producer_id: int, epoch: int, base_offset: int, timestamp: int) -> None:
         """Replay a transactional batch: it begins a transaction unless one is open."""
         old = self.transactions.get(producer_id)
         if old is None or old.first_offset < 0:
@@ -174,7 +174,7 @@ class ProducerStates:
             self.transactions[producer_id] = Transaction(epoch, coordinator_epoch, base_offset, timestamp)
             self.unstable[base_offset] = OPEN
 
-    def replay_ended(self, producer_id: int, epoch: int, marker: Marker) -> int:
+    def replay_txn_end(self, producer_id: int, epoch: int, marker: Marker) -> int:
         """Replay a marker: it ends the transaction, and a new epoch resets the sequence.
 
         Returns the transaction's first offset, or a negative number if none was open.
@@ -205,7 +205,7 @@ class ProducerStates:
         if known is not None and epoch < known.epoch:
             return _OLD_EPOCH
         if sequence >= 0:
-            if old is None and sequence and known is not None and known.begins_anew:
+            if old is None and sequence and known is not None and known.restarts_sequence:
                 return _OUT_OF_ORDER
             verdict = self.admit(producer_id, epoch, sequence, delta, base_offset, timestamp)
             if verdict is not None:
@@ -214,10 +214,10 @@ class ProducerStates:
         else:
             self.replay(producer_id, epoch, sequence, delta, base_offset, timestamp)
         self.undo.append((producer_id, old, known))
-        self.replay_begun(producer_id, epoch, base_offset, timestamp)
+        self.replay_txn_begin(producer_id, epoch, base_offset, timestamp)
         return None
 
-    def admit_plain(
+    def admit_non_transactional(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
     ) -> Duplicate | Refusal | None:
         """Like `admit`, while transactions are open: rejects a non-transactional batch from a producer that has one."""
@@ -234,7 +234,7 @@ class ProducerStates:
         if known is not None and marker.coordinator_epoch < known.coordinator_epoch:
             return _OLD_COORDINATOR
         self.undo.append((producer_id, old, known))
-        return self.replay_ended(producer_id, epoch, marker)
+        return self.replay_txn_end(producer_id, epoch, marker)
 
     def stable(self, upto: int) -> int:
         """The last stable offset, given the high watermark `upto`."""
@@ -251,10 +251,10 @@ class ProducerStates:
         """The first offset of the oldest open transaction."""
         return next((first for first, end in self.unstable.items() if end == OPEN), None)
 
-    def take_back(self, undo: list[Undo]) -> None:
+    def roll_back(self, undo: list[Undo]) -> None:
         """Undo the batches of a failed write."""
         states = self._states
-        taken_back = self.taken_back = {}
+        taken_back = self.rolled_back = {}
         for producer_id, old, transaction in reversed(undo):
             state = states.get(producer_id)
             if state is not None and state is not old and state[1][-1][0] >= 0:  # a marker may leave it as it was
@@ -266,9 +266,9 @@ class ProducerStates:
             else:
                 states[producer_id] = old
             if not isinstance(transaction, bool):
-                self._take_back_transaction(producer_id, transaction)
+                self._roll_back_transaction(producer_id, transaction)
 
-    def _take_back_transaction(self, producer_id: int, old: Transaction | None) -> None:
+    def _roll_back_transaction(self, producer_id: int, old: Transaction | None) -> None:
         now = self.transactions.pop(producer_id)
         if old is not None:
             self.transactions[producer_id] = old
@@ -283,7 +283,7 @@ class ProducerStates:
         state = self._states.get(newest[0][0]) if newest else None
         return newest if state is not None and state[1][-1][2] == offset else []
 
-    def forget_silent(self, now_ms: int, after_ms: int) -> int:
+    def remove_expired(self, now_ms: int, after_ms: int) -> int:
         """Expire producers that were idle for once to twice `after_ms`, and return their number.
 
         Record timestamps are not used: a producer of old events would expire, and its retries would be duplicated. Call
@@ -314,7 +314,7 @@ class ProducerStates:
         self.transactions.clear()
         self.unstable.clear()
 
-    def clear_silent(self) -> None:
+    def expire_all(self) -> None:
         """Expire all producers without an open transaction."""
         self._states = {id: state for id, state in self._states.items() if self.in_transaction(id)}
         self.transactions = {id: known for id, known in self.transactions.items() if known.first_offset >= 0}
@@ -325,7 +325,7 @@ class ProducerStates:
         if undo:
             earlier = ProducerStates()
             earlier._states, earlier.transactions = dict(states), dict(transactions)
-            earlier.take_back(undo)
+            earlier.roll_back(undo)
             states, transactions = earlier._states, earlier.transactions
         entries = [
             _ENTRY.pack(producer_id, epoch, last, offset + delta, delta, timestamp, known[1], known[2])

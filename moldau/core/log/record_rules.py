@@ -200,35 +200,35 @@ class _Reader:
                 self.newest = timestamp
             if size < 0 and self._rules.keyed:
                 text = "Compacted topic cannot accept message without key in topic partition "
-                self._blame(number, text + self._place)
+                self._reject(number, text + self._place)
             elif self._stamped is not None and (self._rules.append_time or timestamp == NO_TIMESTAMP):
-                self._blame_stamp(number, f"offset={offset}, timestamp={timestamp}", size, value_size)
+                self._reject_timestamp_type(number, f"offset={offset}, timestamp={timestamp}", size, value_size)
             elif timestamp != NO_TIMESTAMP and not self._oldest <= timestamp <= self._latest:
-                self._blame_time(number, offset, timestamp)
+                self._reject_timestamp(number, offset, timestamp)
             position = stop
         if position != len(data):
             raise CorruptData("a batch has bytes after its last record")
         return in_order
 
-    def _blame_stamp(self, number: int, what: str, key_size: int, value_size: int) -> None:
+    def _reject_timestamp_type(self, number: int, what: str, key_size: int, value_size: int) -> None:
         self.late = True
         kind, least = ("PartialDefaultRecord", -1) if self.packed else ("DefaultRecord", 0)
         sizes = f"key={max(key_size, least)} bytes, value={max(value_size, least)} bytes"
-        self._blame(
+        self._reject(
             number,
             f"Invalid timestamp type in message {kind}({what}, {sizes}). "
             "Producer should not set timestamp type to LogAppendTime.",
         )
 
-    def _blame_time(self, number: int, offset: int, timestamp: int) -> None:
+    def _reject_timestamp(self, number: int, offset: int, timestamp: int) -> None:
         self.late = True
-        self._blame(
+        self._reject(
             number,
             f"Timestamp {timestamp} of message with offset {offset} is out of range. "
             f"The timestamp should be within [{self._oldest}, {self._latest}]",
         )
 
-    def _blame(self, number: int, text: str) -> None:
+    def _reject(self, number: int, text: str) -> None:
         if len(self.wrong) < NAMED:
             self.wrong.append((number, text))
 

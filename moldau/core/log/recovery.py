@@ -94,7 +94,7 @@ class Loader:
         self._point = LONG_MAX if hints.clean else hints.point
         self._synced = hints.synced
         self._settled = max(hints.synced, hints.cleaned)
-        self._hop_to = hints.point if hints.point > hints.synced else 0  # a written point: trust the bytes below
+        self._trusted_below = hints.point if hints.point > hints.synced else 0  # a written point: trust the bytes below
         self._clean = hints.clean
         self._own = hints.own
         self._start_offset = hints.start_offset
@@ -151,7 +151,7 @@ class Loader:
             before = segments[first - 1]
             scan = self._rebuild(before, self._load_indexes(before, LONG_MAX), check=False)
             if scan.problem is not None:
-                self._give_up_room(before, scan, segments[first].base_offset)
+                self._trim_preallocation(before, scan, segments[first].base_offset)
             self._seal(before)
         first_written = self._epochs.entries[0][1] if self._epochs.entries else LONG_MAX
         end, segments = self._scan(segments, first)
@@ -159,10 +159,10 @@ class Loader:
         if self._checks_losses:
             self._find_losses(max(first_written, self._start_offset or 0))
         for segment in log.segments:
-            segment.proof = Proof(segment.size, log.mark_damaged) if segment.size else None
+            segment.verification = Proof(segment.size, log.mark_damaged) if segment.size else None
         last = log.segments[-1]
         if last.size and self._files.modified_ms(last.path()) < silent_before_ms:
-            log.producers.clear_silent()
+            log.producers.expire_all()
         return self.result
 
     def _find_losses(self, expected_start: int) -> None:
@@ -211,7 +211,7 @@ class Loader:
     def _load_topic_id(self, path: str) -> None:
         try:
             self._log.topic_id = decode_partition_metadata(self._files.read_file(path))
-            self._log.identified = True
+            self._log.topic_id_written = True
         except CorruptData as error:
             # The crash lost its content. The next append rewrites it.
             logger.warning("ignoring %s: %s", path, error)
@@ -268,7 +268,9 @@ class Loader:
                 # Gaps in the synced or cleaned part are normal: compaction also removes a segment's last records.
                 if segment.base_offset < end or end < segment.base_offset > self._settled:
                     self._keep_originals(segments[number:], end)
-                    return end, self._cut(segments, number, f"it begins at {segment.base_offset}, not at {end}")
+                    return end, self._remove_segments(
+                        segments, number, f"it begins at {segment.base_offset}, not at {end}"
+                    )
                 start = self._load_indexes(segment, self._point)
             scan = self._rebuild(segment, start, check=not (self._clean or self._own))
             end = scan.next_offset
@@ -278,10 +280,10 @@ class Loader:
                 self._clean, self._point = False, segment.base_offset
                 return self._scan(segments, first)
             following = segments[number + 1].base_offset if number < len(segments) - 1 else LONG_MAX
-            if scan.problem is not None and not self._give_up_room(segment, scan, following):
+            if scan.problem is not None and not self._trim_preallocation(segment, scan, following):
                 self._keep_originals(segments[number:], end)
-                self._cut_segment(segment, scan)
-                return end, self._cut(segments, number + 1, "it follows an incomplete or corrupt batch")
+                self._truncate_segment(segment, scan)
+                return end, self._remove_segments(segments, number + 1, "it follows an incomplete or corrupt batch")
             if number < len(segments) - 1:
                 self._seal(segment)
         return end, segments
@@ -293,10 +295,10 @@ class Loader:
             segment.max_timestamp, segment.max_timestamp_offset = segment.times.last
         else:
             segment.max_timestamp, segment.max_timestamp_offset = NO_TIMESTAMP, segment.base_offset
-        base, below = segment.base_offset, self._hop_to if check else LONG_MAX
+        base, below = segment.base_offset, self._trusted_below if check else LONG_MAX
         end = segment.size if below > base else start  # avoids reading twice if nothing is trusted
         scan = BatchScan(self._files, handle, start, end, check=False, next_offset=base, below=below)
-        indexed = self._take(segment, scan, start)
+        indexed = self._index_batches(segment, scan, start)
         if not check:
             return scan
         # Below the written point only headers were read. Verify the rest.
@@ -305,11 +307,11 @@ class Loader:
             self._files.drop_cached(handle)
         start = scan.position
         scan = BatchScan(self._files, handle, start, segment.size, check=True, next_offset=scan.next_offset)
-        self._take(segment, scan, indexed)
+        self._index_batches(segment, scan, indexed)
         self.result.scanned += scan.position - start
         return scan
 
-    def _take(self, segment: Segment, scan: BatchScan, indexed: int) -> int:
+    def _index_batches(self, segment: Segment, scan: BatchScan, indexed: int) -> int:
         """Index and replay the batches of `scan`. Takes and returns the position of the last index entry."""
         interval = self._log.config.index_interval_bytes
         latest, newest = self._epochs.latest, segment.max_timestamp
@@ -323,7 +325,7 @@ class Loader:
                 segment.times.append(segment.max_timestamp, segment.max_timestamp_offset)
                 indexed = position
             if header[PRODUCER_ID] >= 0 or header[LEADER_EPOCH] > latest:
-                self._learn(header, segment, position, size)
+                self._replay_batch(header, segment, position, size)
                 latest = self._epochs.latest
         return indexed
 
@@ -381,7 +383,7 @@ class Loader:
                 continue
             if begin is not None:
                 for at, size, header in BatchScan(self._files, segment.opened().handle, begin, stop, check=False):
-                    self._learn(header, segment, at, size)
+                    self._replay_batch(header, segment, at, size)
                 aborted = segment.aborted
                 if len(aborted.entries) > aborted.flushed:
                     if aborted.entries[aborted.flushed].last_offset < self._point:
@@ -389,7 +391,7 @@ class Loader:
                     else:
                         log.unindexed[segment] = None  # the next start will not replay them
 
-    def _learn(self, header: Header, segment: Segment, position: int, size: int) -> None:
+    def _replay_batch(self, header: Header, segment: Segment, position: int, size: int) -> None:
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
         # Deleted records too, while they are in a segment: the snapshot may know an older sequence of their producer.
         if header[PRODUCER_ID] >= 0 and offset >= self._replayed_to:
@@ -403,7 +405,7 @@ class Loader:
             segment.times.append(segment.max_timestamp, segment.max_timestamp_offset)
         self._log.unindexed[segment] = None
 
-    def _give_up_room(self, segment: Segment, scan: BatchScan, following: int) -> bool:
+    def _trim_preallocation(self, segment: Segment, scan: BatchScan, following: int) -> bool:
         """Trim the segment and return True if only preallocated zeros follow its last batch.
 
         `following` is the next segment's base offset. Zeros where batches used to be are a loss instead.
@@ -422,7 +424,7 @@ class Loader:
             for segment in segments:
                 keep_original(self._files, segment.path())
 
-    def _cut_segment(self, segment: Segment, scan: BatchScan) -> None:
+    def _truncate_segment(self, segment: Segment, scan: BatchScan) -> None:
         lost = segment.size - scan.position
         self.result.truncated += lost
         logger.warning(
@@ -436,7 +438,7 @@ class Loader:
         self._files.truncate(segment.opened().handle, scan.position)
         segment.size = scan.position
 
-    def _cut(self, segments: list[Segment], keep: int, why: str) -> list[Segment]:
+    def _remove_segments(self, segments: list[Segment], keep: int, why: str) -> list[Segment]:
         for segment in segments[keep:]:
             self.result.truncated += segment.size
             logger.warning("%s is removed (%d bytes): %s", segment.path(), segment.size, why)
@@ -458,7 +460,7 @@ class Loader:
             # Create it before deleting the others: its name keeps offsets from restarting.
             self._files.close(self._files.open_append(fresh.path()))
             self._files.sync_directory(log.directory)
-            self._cut(segments, 0, "it is below the log start offset")
+            self._remove_segments(segments, 0, "it is below the log start offset")
             self._files.sync_directory(log.directory)  # if they reappeared, recovery would drop the new one
             segments, end = [fresh], start
             log.producers.clear()
@@ -470,25 +472,25 @@ class Loader:
         self._epochs.truncate_to(end)
         self._epochs.advance_start(start)
         log.adopt(segments, start, end, self._epochs)
-        log.closed_in_order = self._clean
+        log.closed_cleanly = self._clean
         if not self._clean:
-            self._await_sync(segments, end)
+            self._mark_unsynced(segments, end)
         for segment in segments[:-1]:
             segment.close()
         if segments[-1].size:
             segments[-1].reload_first_timestamp()
 
-    def _await_sync(self, segments: list[Segment], end: int) -> None:
+    def _mark_unsynced(self, segments: list[Segment], end: int) -> None:
         """Mark everything after the recovery point as unsynced."""
         log = self._log
         synced = max(min(self._synced, end), segments[0].base_offset)
         if synced < end:
             try:
                 synced = log.batch_start(synced)
-                place = log.place_of(synced)
+                place = log.position_of(synced)
             except CorruptData as error:
                 segment = log.segment_of(synced)
                 synced, place = segment.base_offset, (segment, 0)
                 logger.warning("treating the log as synced only up to offset %d: %s", synced, error)
             log.synced_offset, log.synced_at = synced, place
-        log.await_sync()
+        log.mark_unsynced()

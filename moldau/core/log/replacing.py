@@ -53,7 +53,7 @@ class Replacement:
     ) -> None:
         self._files = files
         self._worker = worker
-        self._removals = removals
+        self._deleter = removals
         self._log = log
         self._worker_files = log.worker_files
         self._old = list(old)
@@ -64,7 +64,7 @@ class Replacement:
         self._done = done
         problem = self._problem()
         if problem is not None:
-            self._give_up(problem)
+            self._abort(problem)
             return
         new = Segment(self._files, self._log.directory, self._old[0].base_offset, CLEANED_SUFFIX)
         self._worker.submit(partial(_to_swap, self._worker_files, new), self._swapped)
@@ -72,7 +72,7 @@ class Replacement:
     def _problem(self) -> str | None:
         """Why the swap cannot proceed: a backup, or the log was deleted, truncated or shortened by retention."""
         log, old = self._log, self._old
-        if self._removals.holds:
+        if self._deleter.holds:
             return "a backup is using the files; the next round compacts them"
         if log.offline or log.deleted:
             return "its log is offline or deleted"
@@ -84,7 +84,7 @@ class Replacement:
             return "the segments are not synced"
         return None
 
-    def _give_up(self, problem: str) -> None:
+    def _abort(self, problem: str) -> None:
         """Keep the old segments and delete the new one's files."""
         base = self._old[0].base_offset
         paths = segment_paths(self._log.directory, base)
@@ -95,7 +95,7 @@ class Replacement:
     def _swapped(self, new: Segment | None, failure: BaseException | None) -> None:
         problem = self._problem()
         if new is None or problem is not None:
-            self._give_up(problem or str(failure))
+            self._abort(problem or str(failure))
             return
         log = self._log
         log.replace_segments(self._old, new)
@@ -114,13 +114,13 @@ class Replacement:
         if self._worker_files.gone:
             failure = failure or StorageError("the log was deleted or truncated")
         elif renamed is not None:
-            self._removals.files(renamed, log.config.file_delete_delay_ms)
+            self._deleter.files(renamed, log.config.file_delete_delay_ms)
             try:
                 new.rename("", self._files)
             except OSError as error:
                 failure = error
             if new not in log.segments:  # retention deleted it meanwhile, but missed the .swap files
-                self._removals.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
+                self._deleter.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
         if failure is not None:
             # It is served under its .swap name; the next start completes the renames.
             self._done(StorageError(f"{new.path()} could not be renamed: {failure}"))

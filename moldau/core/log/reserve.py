@@ -29,7 +29,7 @@ class Reserve:
         self.root = root
         self._path = f"{root}/{RESERVE_FILE}"
         self._size = size
-        self.given_up = False  # the disk is full
+        self.released = False  # the disk is full
         self.kept = size == 0  # the file exists or is disabled
 
     def open(self) -> None:
@@ -43,23 +43,23 @@ class Reserve:
         wanted, free = self._measure()
         # Without the file the disk was full when the last run ended, and it may still be.
         if free < wanted or not (there or self._fits(wanted, free)):
-            self.give_up()
+            self.release()
 
     def opened(self) -> None:
         """After recovery, recreate the reserve if it fits, so that records are not rejected needlessly."""
-        if self.given_up and self.take():
+        if self.released and self.take():
             self.taken()
 
-    def noticed(self) -> None:
+    def check_if_full(self) -> None:
         """After a write found no space, release the reserve if the disk is really full; a quota may be the cause."""
         if self._size and not self._fits(*self._measure()):
-            self.give_up()
+            self.release()
 
-    def give_up(self) -> bool:
+    def release(self) -> bool:
         """Delete the file because the disk is full. Returns whether that freed space for a retry. Thread-safe."""
         if self._size == 0:
             return False
-        self.given_up, self.kept = True, False
+        self.released, self.kept = True, False
         try:
             self._files.unlink(self._path)
         except OSError:
@@ -87,7 +87,7 @@ class Reserve:
     def taken(self) -> None:
         """Record on the loop that the file was created, unless it has been released again since."""
         if self._files.exists(self._path):
-            self.given_up, self.kept = False, True
+            self.released, self.kept = False, True
 
     def missing(self) -> int:
         """How many more bytes must be free before records are accepted again."""

@@ -54,7 +54,7 @@ class Room:
         self._files.truncate(self.file.handle, position + ROOM_BYTES)
         self._end = position + ROOM_BYTES
 
-    def give_up(self, size: int) -> None:
+    def trim(self, size: int) -> None:
         """Trim the file to `size` and close. Raises OSError, in which case the space stays preallocated."""
         self._files.truncate(self.file.handle, size)
         self.close()

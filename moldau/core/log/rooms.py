@@ -32,13 +32,13 @@ class Rooms:
         if appends < APPENDS_FIRST or len(self._seen) >= ROOMS_MAX:
             return
         try:
-            log.make_room()
+            log.preallocate()
         except OSError as error:
             logger.debug("%s: preallocation failed: %s", log.directory, error)
             return
         self._seen[log] = log.written_offset
 
-    def look(self, now_ms: int) -> None:
+    def trim_idle(self, now_ms: int) -> None:
         """Trim the logs that were idle since the last check. Call it often."""
         if now_ms - self._looked_ms < LOOK_MS:
             return
@@ -50,7 +50,7 @@ class Rooms:
             else:
                 self._seen[log] = log.written_offset
 
-    def give_up_all(self) -> None:
+    def trim_all(self) -> None:
         """Trim all logs. No write may be in flight."""
         for log in list(self._seen):
             self._give_up(log)
@@ -59,4 +59,4 @@ class Rooms:
         if log.in_flight is None:
             del self._seen[log]
             if not log.deleted:
-                log.give_up_room()
+                log.trim_preallocation()

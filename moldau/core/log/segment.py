@@ -29,14 +29,14 @@ logger = logging.getLogger(__name__)
 class FileSlice:
     """`length` bytes at `position` of an open file; the last batch may be partial. Its creator must `release` it."""
 
-    __slots__ = ("file", "length", "position", "unproven")
+    __slots__ = ("file", "length", "position", "unverified")
 
     def __init__(self, file: OpenFile, position: int, length: int, unproven: Unproven | None = None) -> None:
         file.references += 1
         self.file = file
         self.position = position
         self.length = length
-        self.unproven = unproven  # if set, `verify` must run before it is served
+        self.unverified = unproven  # if set, `verify` must run before it is served
 
     def __len__(self) -> int:
         return self.length
@@ -45,14 +45,14 @@ class FileSlice:
     def handle(self) -> int:
         return self.file.handle
 
-    def prove(self) -> None:
+    def verify(self) -> None:
         """Verify the bytes that this process has not checked yet. Blocks. Raises CorruptData, OSError."""
-        if self.unproven is not None:
-            self.unproven.check(self.file._files, self.file.handle)
+        if self.unverified is not None:
+            self.unverified.check(self.file._files, self.file.handle)
 
-    def proven(self) -> None:
+    def mark_verified(self) -> None:
         """Record that `verify` succeeded."""
-        self.unproven = None
+        self.unverified = None
 
     def retain(self) -> None:
         self.file.references += 1
@@ -81,10 +81,10 @@ class Segment:
         "max_timestamp_offset",
         "offsets",
         "preallocation",
-        "proof",
         "size",
         "suffix",
         "times",
+        "verification",
     )
 
     def __init__(self, files: Files, directory: str, base_offset: int, suffix: str = "") -> None:
@@ -93,7 +93,7 @@ class Segment:
         self.base_offset = base_offset
         self.suffix = suffix  # .cleaned or .swap during a swap
         self.size = 0
-        self.proof: Proof | None = None  # for bytes from an earlier run; None if there are none
+        self.verification: Proof | None = None  # for bytes from an earlier run; None if there are none
         self.durable = False  # whether the directory's entry of its file was synced
         self.file: OpenFile | None = None
         self.preallocation: Room | None = None  # if set, all appends go through it
@@ -143,7 +143,7 @@ class Segment:
             file = self.file = OpenFile(self._files, (files or self._files).open_append(self.path()))
         return file
 
-    def borrowed(self) -> OpenFile:
+    def borrow_file(self) -> OpenFile:
         """The log file with a reference for the caller to release; a closed segment stays closed. Raises OSError."""
         file = self.file
         if file is None:
@@ -191,7 +191,7 @@ class Segment:
     def end_offset(self) -> int | None:
         """The offset after its last batch; None if no whole batch ends the file. Leaves it closed. Raises OSError."""
         entry = self.offsets.last
-        file = self.borrowed()
+        file = self.borrow_file()
         try:
             start = entry[1] if entry is not None else 0
             scan = BatchScan(self._files, file.handle, start, self.size, check=False, next_offset=self.base_offset)

@@ -31,7 +31,7 @@ class Solitude:
         self.other_nodes = True  # other nodes wait for this one's votes and heartbeats
 
     @property
-    def holds(self) -> bool:
+    def allows_inline(self) -> bool:
         """Whether the next round may run inline."""
         return self._rounds >= ROUNDS and self._counted.requests - self._before <= 1 and not self.other_nodes
 

@@ -92,7 +92,7 @@ class StoredLog:
             self.files.unlink(f"{self.directory}/{DAMAGE_FILE}")
 
     @contextmanager
-    def noting_damage(self) -> Iterator[None]:
+    def recording_damage(self) -> Iterator[None]:
         """Mark the log as damaged if the block raises CorruptData because of a segment's bytes."""
         try:
             yield
@@ -103,9 +103,9 @@ class StoredLog:
     def verify_before_serving(self, offset: int, *, again: bool) -> None:
         """Have the segment with `offset` checked before it is served; with `again`, even if it was checked before."""
         segment = self.segment_of(offset)
-        proof = segment.proof
+        proof = segment.verification
         if segment.size and (proof is None or (proof.broken_at is None and (again or proof.below < segment.size))):
-            segment.proof = Proof(segment.size, self.mark_damaged)
+            segment.verification = Proof(segment.size, self.mark_damaged)
 
     @property
     def size(self) -> int:
@@ -125,7 +125,7 @@ class StoredLog:
             return OUT_OF_RANGE
         place = self._positions.get(offset)
         if place is None:
-            place = self.place_of(offset)
+            place = self.position_of(offset)
             self._remember(offset, *place)
         segment, position = place
         last, end = self._boundary(upto)
@@ -144,12 +144,12 @@ class StoredLog:
                 length = first
         elif segment is last and upto not in self._positions:
             self._remember(upto, last, end)
-        proof = segment.proof
+        proof = segment.verification
         if proof is None or position >= proof.below:
             return FileSlice(file, position, length)
-        return self._proven(segment, proof, FileSlice(file, position, length), offset)
+        return self._checked_slice(segment, proof, FileSlice(file, position, length), offset)
 
-    def _proven(self, segment: Segment, proof: Proof, piece: FileSlice, offset: int) -> FileSlice:
+    def _checked_slice(self, segment: Segment, proof: Proof, piece: FileSlice, offset: int) -> FileSlice:
         """Shorten a slice of old bytes at known corruption, and mark it if it needs verification.
 
         Raises CorruptData if nothing is left.
@@ -170,7 +170,7 @@ class StoredLog:
             start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
         last = segment is self.segments[-1]
         limit = self.end_offset if last else self._following(segment).base_offset
-        piece.unproven = Unproven(proof, segment.path(), start, end, next_offset, limit)
+        piece.unverified = Unproven(proof, segment.path(), start, end, next_offset, limit)
         return piece
 
     def batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
@@ -178,7 +178,7 @@ class StoredLog:
 
         Raises CorruptData when one does not match its checksum, OSError when it cannot be read.
         """
-        with self.noting_damage():
+        with self.recording_damage():
             yield from self._batches(from_offset, upto)
 
     def _batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
@@ -218,7 +218,7 @@ class StoredLog:
         index = bisect_right(self.segments, offset, key=_base_offset) - 1
         return self.segments[max(index, 0)]
 
-    def place_of(self, offset: int) -> Place:
+    def position_of(self, offset: int) -> Place:
         """Where the batch that holds `offset` begins, or the end of its segment. Raises OSError, CorruptData."""
         segment = self.segment_of(offset)
         if offset <= segment.base_offset:
@@ -229,7 +229,7 @@ class StoredLog:
 
     def batch_start(self, offset: int) -> int:
         """The base offset of the batch that holds `offset`, or `offset` when none does. Raises OSError."""
-        segment, position = self.place_of(offset)
+        segment, position = self.position_of(offset)
         if position >= segment.size:
             return offset
         base, _ = PREFIX.unpack(self.files.pread(self.opened(segment).handle, PREFIX.size, position))
@@ -284,7 +284,7 @@ class StoredLog:
             return self.synced_at
         if upto == self.written_offset:
             return self.written_at
-        return self._positions.get(upto) or self.place_of(upto)
+        return self._positions.get(upto) or self.position_of(upto)
 
     def _following(self, segment: Segment) -> Segment:
         return self.segments[bisect_right(self.segments, segment.base_offset, key=_base_offset)]
@@ -310,8 +310,8 @@ class StoredLog:
     def _check_size(self, segment: Segment) -> None:
         """Notice a closed segment that was removed or truncated while the broker runs. Raises OSError."""
         if self.files.size(segment.opened().handle) < segment.size and segment in self.segments:
-            segment.proof = Proof(segment.size)
-            segment.proof.broken_at = 0
+            segment.verification = Proof(segment.size)
+            segment.verification.broken_at = 0
             self.mark_damaged(f"{segment.path()} is missing or truncated", self._following(segment).base_offset)
 
     def _keep_open(self, segment: Segment) -> None:

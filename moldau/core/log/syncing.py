@@ -83,7 +83,7 @@ class SyncRounds:
         self._worker = worker
         self._root = root
         self._root_handle = root_handle
-        self.by_filesystem_at = sync_method(files, config, root).files_max
+        self.syncfs_threshold = sync_method(files, config, root).files_max
         self.others: SyncRounds | None = None  # the directory's other set
         self._wanted: dict[PartitionLog, None] = {}
         self.running: list[_Covered] | None = None
@@ -96,11 +96,11 @@ class SyncRounds:
         self.saves_epochs = True
         self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
         self.inline_policy: Solitude | None = None  # None: rounds never run on the loop
-        self._gather_bytes = 0  # the next round lingers for this many bytes
-        self._gather_turns = 0  # but for at most this many loop turns
+        self._linger_bytes = 0  # the next round lingers for this many bytes
+        self._linger_turns = 0  # but for at most this many loop turns
         self._polling = False
         self._done_ms = 0
-        self.make_room: Callable[[], bool] = _no_room  # called on the thread when the disk is full
+        self.release_reserve: Callable[[], bool] = _no_room  # called on the thread when the disk is full
         self.on_round: Callable[[], None] = _nothing
         self.on_failure: Callable[[str], None] = _complain
         self.on_timed: Callable[[int], None] | None = None  # called with each round's duration in ms
@@ -119,7 +119,7 @@ class SyncRounds:
         self._wanted[log] = None
         self._new_bytes += size
         self.unsynced_bytes += size
-        self._gather_turns = GATHER_TURNS
+        self._linger_turns = GATHER_TURNS
 
     def request(self, log: PartitionLog) -> None:
         """Let the next round cover `log`."""
@@ -129,8 +129,8 @@ class SyncRounds:
         """Begin a round over everything that waits for one, unless one runs."""
         if not self._wanted or self.running is not None or self.stopped:
             return
-        alone = self.inline_policy is not None and self.inline_policy.holds
-        if self._new_bytes < self._gather_bytes and not alone and self._waits_for_company():
+        alone = self.inline_policy is not None and self.inline_policy.allows_inline
+        if self._new_bytes < self._linger_bytes and not alone and self._should_linger():
             return
         wanted, later = self._wanted, self._in_other_round()
         if later:
@@ -151,7 +151,7 @@ class SyncRounds:
         self._started_ms = self._clock.monotonic_ms()
         self.rounds += 1
         plan = self._plan(wanted)
-        work = partial(run_plan, self._files, plan, self.make_room)
+        work = partial(run_plan, self._files, plan, self.release_reserve)
         (HERE if alone and plan.is_one_file else self._worker).submit(work, self._done)
 
     def _in_other_round(self) -> dict[PartitionLog, None]:
@@ -161,14 +161,14 @@ class SyncRounds:
             return {}
         return {covered.log: None for covered in others.running if covered.log in self._wanted}
 
-    def _waits_for_company(self) -> bool:
+    def _should_linger(self) -> bool:
         """Whether to linger, because the producers just acknowledged may send again in time."""
         if self.call_soon is None or self._polling:
             return self._polling
-        if self._gather_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > GATHER_MS:
-            self._gather_bytes = 0
+        if self._linger_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > GATHER_MS:
+            self._linger_bytes = 0
             return False
-        self._gather_turns -= 1
+        self._linger_turns -= 1
         self._polling = True
         self.call_soon(self._poll)
         return True
@@ -181,7 +181,7 @@ class SyncRounds:
         """Sync recovered logs at startup. Blocks. Raises OSError."""
         self._borrow(logs)
         try:
-            run_plan(self._files, self._plan(logs), self.make_room)
+            run_plan(self._files, self._plan(logs), self.release_reserve)
         finally:
             self._give_back()
         for log in logs:
@@ -197,7 +197,7 @@ class SyncRounds:
         try:
             for log in logs:
                 for segment in log.unsynced:
-                    self._held.append(segment.borrowed())
+                    self._held.append(segment.borrow_file())
         except OSError:
             self._give_back()
             raise
@@ -219,14 +219,14 @@ class SyncRounds:
                     if segment is log.segments[0]:
                         directories[self._root] = self._files
                         metadata = encode_partition_metadata(log.topic_id)
-                        where = known if log.identified else contents
+                        where = known if log.topic_id_written else contents
                         where.append((log.worker_files, f"{log.directory}/{PARTITION_FILE}", metadata))
             log.unsynced.clear()
             if self.saves_epochs and not log.leader_epochs.saved and log.written_offset > log.segments[0].base_offset:
                 epochs = encode_epochs(log.leader_epochs.entries)
                 contents.append((log.worker_files, f"{log.directory}/{EPOCHS_FILE}", epochs))
         handles = [file.handle for file in self._held]
-        many = len(handles) + len(directories) + 2 * (len(contents) + len(known)) > self.by_filesystem_at
+        many = len(handles) + len(directories) + 2 * (len(contents) + len(known)) > self.syncfs_threshold
         return SyncPlan(
             handles, directories, contents if many else contents + known, self._root_handle if many else None
         )
@@ -258,10 +258,10 @@ class SyncRounds:
                 log.synced_offset = offset
                 log.synced_at = place
                 moved.append(log)
-        self._gather_bytes = self._new_bytes + answered if answered <= GATHER_MAX else 0
-        self._gather_turns = GATHER_TURNS
+        self._linger_bytes = self._new_bytes + answered if answered <= GATHER_MAX else 0
+        self._linger_turns = GATHER_TURNS
         self._done_ms = self._clock.monotonic_ms()
-        if self._gather_bytes == 0:
+        if self._linger_bytes == 0:
             self.start()  # overlaps the next round with sending these responses
         for log in moved:
             if log.listener is not None:

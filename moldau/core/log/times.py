@@ -74,7 +74,7 @@ def timestamp_from(log: StoredLog, offset: int) -> int | None:
     for segment in log.segments[first:]:
         if not segment.size:
             continue
-        file = segment.borrowed()
+        file = segment.borrow_file()
         try:
             entry = segment.offsets.floor(offset)
             start = 0 if entry is None else entry[1]
@@ -97,7 +97,7 @@ def _start(log: StoredLog, segment: Segment, timestamp: int) -> int:
         entry = segment.times.last_below(log.written_offset, 1)
     if entry is None or entry[1] < log.start_offset:
         return segment.base_offset
-    for _, _, header in _scan(log, segment, log.place_of(entry[1])[1]):
+    for _, _, header in _scan(log, segment, log.position_of(entry[1])[1]):
         if (header[MAX_TIMESTAMP], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]) == entry:
             return entry[1]
         break
@@ -111,7 +111,7 @@ def _newest_below(log: StoredLog, segment: Segment, upto: int) -> tuple[int, int
     known = segment.times.last_below(upto, 1)
     if known is not None:
         timestamp, offset = known
-        start = log.place_of(offset)[1]
+        start = log.position_of(offset)[1]
     for _, _, header in _scan(log, segment, start):
         if header[BASE_OFFSET] >= upto:
             break
@@ -122,7 +122,7 @@ def _newest_below(log: StoredLog, segment: Segment, upto: int) -> tuple[int, int
 
 def _search(log: StoredLog, segment: Segment, start_offset: int, timestamp: int, upto: int, since: int) -> Found | None:
     """The first record in [since, upto) that is not older, in the batches from `start_offset` on."""
-    start = log.place_of(max(start_offset, segment.base_offset))
+    start = log.position_of(max(start_offset, segment.base_offset))
     if start[0] is not segment:
         return None
     for position, size, header in _scan(log, segment, start[1]):

@@ -43,7 +43,7 @@ def admit(
     if attributes & CONTROL:
         segment = segment_for(CRC_FROM + len(tail))
         return _admit_marker(producers, segment, (producer_id, epoch), Marker(offset, timestamp), tail)
-    decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_plain
+    decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_non_transactional
     return decide(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
@@ -71,7 +71,7 @@ def learn(producers: ProducerStates, segment: Segment, header: Header, content: 
         learn_marker(producers, segment, header, content())
         return
     if attributes & TRANSACTIONAL:
-        producers.replay_begun(producer_id, epoch, offset, timestamp)
+        producers.replay_txn_begin(producer_id, epoch, offset, timestamp)
     producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
@@ -87,7 +87,7 @@ def learn_replicated(producers: ProducerStates, segment: Segment, header: Header
     if attributes & CONTROL:
         learn_marker(producers, segment, header, tail[HEADER_SIZE - CRC_FROM :])
     else:
-        producers.replay_begun(producer_id, epoch, offset, timestamp)
+        producers.replay_txn_begin(producer_id, epoch, offset, timestamp)
         producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
@@ -100,7 +100,7 @@ def learn_marker(producers: ProducerStates, segment: Segment, header: Header, co
     except CorruptData as error:
         logger.warning("%s: the marker at offset %d cannot be read: %s", segment.path(), offset, error)
         kind, coordinator_epoch = None, -1
-    first = producers.replay_ended(producer_id, epoch, Marker(offset, timestamp, coordinator_epoch))
+    first = producers.replay_txn_end(producer_id, epoch, Marker(offset, timestamp, coordinator_epoch))
     _note(producers, segment, (producer_id, first, offset), kind)
 
 

@@ -52,7 +52,7 @@ class LogWriter:
         self._dirty: list[PartitionLog] = []
         self._scheduled = False
         self._stalled = False
-        self.behind = False  # much is waiting for the disk, so connections should read less
+        self.backpressure = False  # much is waiting for the disk, so connections should read less
         self._in_flight_bytes = 0
         self._in_flight: dict[PartitionLog, None] = {}
         self._held: list[PartitionLog] = []
@@ -63,7 +63,7 @@ class LogWriter:
         self._batch_bytes = config.checkpoint_batch_bytes
         self._complained_ms: int | None = None
         self.offline = False
-        self.exposure = Exposure()
+        self.uncheckpointed = Exposure()
         self.reserve = Reserve(files, "", 0)
         self.preallocation_policy = Rooms(files)
         self._full = False
@@ -72,12 +72,12 @@ class LogWriter:
         self.background_rounds: SyncRounds
         self.on_checkpoint_due: Callable[[], None] = _nothing
         self.on_truncate: Callable[[PartitionLog, int], None] = _not_open
-        self.on_cut: Callable[[PartitionLog, int], None] = _not_open
+        self.on_truncate_async: Callable[[PartitionLog, int], None] = _not_open
         self.on_start_moved: Callable[[PartitionLog, list[Segment]], None] = _not_open
         self.on_epoch: Callable[[PartitionLog], None] = _forget  # saves the leader epochs of a page-cache log
         self.on_idle: Callable[[], None] | None = None  # set during shutdown
         self.on_disk_failure: Callable[[str], None] = _complain
-        self.on_behind: Callable[[], None] = _nothing  # `backpressure` has changed
+        self.on_backpressure: Callable[[], None] = _nothing  # `backpressure` has changed
         self.logs: Callable[[], list[PartitionLog]] = list
         self.newest: Newest | None = None
         self.writes = 0
@@ -88,7 +88,7 @@ class LogWriter:
         """Whether nothing is buffered or being written."""
         return not self._dirty and not self._held and not self._in_flight
 
-    def touched(self, log: PartitionLog) -> None:
+    def mark_dirty(self, log: PartitionLog) -> None:
         """Write `log` at the end of this loop turn."""
         self._dirty.append(log)
         if not self._scheduled:
@@ -112,13 +112,13 @@ class LogWriter:
 
     def truncate_async(self, log: PartitionLog, offset: int) -> None:
         """Truncate `log` without blocking the loop for long. Raises OSError."""
-        self.on_cut(log, offset)
+        self.on_truncate_async(log, offset)
 
     def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
         """The log start offset advanced; delete the files of `gone` in the background."""
         self.on_start_moved(log, gone)
 
-    def lose(self, problem: str) -> None:
+    def mark_offline(self, problem: str) -> None:
         """Take the log directory offline."""
         self.on_disk_failure(problem)
 
@@ -128,22 +128,22 @@ class LogWriter:
         rounds.request(log)
         rounds.start()
 
-    def when_free(self, log: PartitionLog, then: Callable[[], None]) -> None:
+    def between_writes(self, log: PartitionLog, then: Callable[[], None]) -> None:
         """Call `then` between two writes of `log`: now, unless a write is in flight."""
         if log.in_flight is None:
             then()
         else:
             self._asked[log] = then
 
-    def hold(self, log: PartitionLog) -> None:
+    def pause(self, log: PartitionLog) -> None:
         """Pause the writes of `log` until `unpause`; appends are still buffered. Call it between writes. Calls nest."""
         if log.in_flight is None:
-            log.give_up_room()
+            log.trim_preallocation()
         self._holds[log] = self._holds.get(log, 0) + 1
         log.in_flight = Hold(log.source(), log.written_offset)
         self._in_flight[log] = None
 
-    def let_go(self, log: PartitionLog) -> None:
+    def unpause(self, log: PartitionLog) -> None:
         """Undo one `pause`. The log's current writer must then `resume` it."""
         self._holds[log] -= 1
         if self._holds[log]:
@@ -154,8 +154,8 @@ class LogWriter:
 
     def resume(self, log: PartitionLog) -> None:
         """Write what `log` buffered while it was paused."""
-        if log.gathered or log.unmade:
-            self.touched(log)
+        if log.buffered_bytes or log.file_pending:
+            self.mark_dirty(log)
 
     def flush(self) -> None:
         """Write the buffers: up to `inline_write_bytes` in total on the loop, the rest on the thread.
@@ -172,11 +172,11 @@ class LogWriter:
         durable = self.durable_rounds
         if durable.running is not None and durable.age_ms() > self._config.slow_sync_ms:
             room = 0  # a write could block on the running sync
-        exposed = self.exposure.cost - self.exposure.vouched + self._in_flight_bytes
+        exposed = self.uncheckpointed.cost - self.uncheckpointed.checkpointed + self._in_flight_bytes
         elsewhere: dict[PartitionLog, Run] = {}
         written_logs: list[PartitionLog] = []
         for log in dirty:
-            if log.in_flight is not None or log.deleted or log.keeper is not self:
+            if log.in_flight is not None or log.deleted or log.writer is not self:
                 continue  # it is marked again after that write, or by its new writer
             if (exposed > self._tight or durable.unsynced_bytes > self._unsynced_max) and self._has_to_wait(
                 log, exposed
@@ -185,16 +185,16 @@ class LogWriter:
                     log.held = True
                     self._held.append(log)
                 continue
-            size = log.gathered
-            if size == 0 and not log.unmade:
+            size = log.buffered_bytes
+            if size == 0 and not log.file_pending:
                 continue
             exposed += size
             room -= size
-            if room >= 0 and not log.makes_file:
-                if self._write_here(log, size):
+            if room >= 0 and not log.creates_file:
+                if self._write_inline(log, size):
                     written_logs.append(log)
             else:
-                elsewhere[log] = log.take_run()
+                elsewhere[log] = log.take_pending_write()
             if self.offline:
                 return
         if elsewhere:
@@ -202,29 +202,29 @@ class LogWriter:
         _notify(written_logs)
         self._after_writes()
 
-    def _write_here(self, log: PartitionLog, size: int) -> bool:
+    def _write_inline(self, log: PartitionLog, size: int) -> bool:
         """Write the buffer of `log` on the loop. Returns False on failure."""
         run: Run | None = None
         try:
-            batches = log.write_gather()
+            batches = log.write_buffered()
             if not batches:
-                run = log.take_run()
+                run = log.take_pending_write()
                 batches = run.batches
                 write_run(self._files, run)
-                log.run_written(run)
+                log.write_completed(run)
         except OSError as error:
-            return self._failed_here(log, run, error)
+            return self._inline_write_failed(log, run, error)
         except CutFailed as error:
             self.on_disk_failure(str(error))
             return False
         self._written(log, size, batches)
         return True
 
-    def _failed_here(self, log: PartitionLog, run: Run | None, error: OSError) -> bool:
+    def _inline_write_failed(self, log: PartitionLog, run: Run | None, error: OSError) -> bool:
         """Handle a failed write on the loop. Returns True if a retry in the disk reserve succeeded."""
         try:
             if run is None:
-                run = log.take_run()
+                run = log.take_pending_write()
                 cut_back(self._files, run, error)
             if log.topic != METADATA_TOPIC:
                 self._failed(log, run, error)
@@ -237,7 +237,7 @@ class LogWriter:
         except CutFailed as second:
             self.on_disk_failure(str(second))
             return False
-        log.run_written(run)
+        log.write_completed(run)
         self._written(log, run.size, run.batches)
         return True
 
@@ -247,13 +247,13 @@ class LogWriter:
             return _FULL
         return _STALLED if self._stalled else None
 
-    def follow_reserve(self) -> None:
+    def update_disk_full(self) -> None:
         """Accept only metadata while the disk reserve is released, which means that the disk is full."""
-        if self._full == self.reserve.given_up:
+        if self._full == self.reserve.released:
             return
-        self._full = self.reserve.given_up
+        self._full = self.reserve.released
         for log in self.logs():
-            log.refuse_appends(self.refusal(log))
+            log.reject_appends(self.refusal(log))
         now = self._clock.monotonic_ms()
         if not self._full:
             logger.info("%s: there is free space again, records are accepted", self.reserve.root)
@@ -266,9 +266,9 @@ class LogWriter:
             )
 
     def _after_writes(self) -> None:
-        if self._full != self.reserve.given_up:
-            self.follow_reserve()
-        if self._in_flight_bytes or self._held or self.behind:
+        if self._full != self.reserve.released:
+            self.update_disk_full()
+        if self._in_flight_bytes or self._held or self.backpressure:
             self._watch_pending()
         self.durable_rounds.start()
         self.background_rounds.start()
@@ -279,7 +279,7 @@ class LogWriter:
         """Whether a write now would leave too much for a sync, or for a start after a crash."""
         if log.durable and self.durable_rounds.unsynced_bytes > self._unsynced_max:
             return True
-        if exposed + log.gathered <= self._config.scan_bytes_max:
+        if exposed + log.buffered_bytes <= self._config.scan_bytes_max:
             return False
         self.on_checkpoint_due()  # after a long recovery scan, nothing else would trigger one
         return True
@@ -290,8 +290,8 @@ class LogWriter:
             held, self._held = self._held, []
             for log in held:
                 log.held = False
-                log.keeper.touched(log)
-        if self.behind:
+                log.writer.mark_dirty(log)
+        if self.backpressure:
             self._watch_pending()
 
     def go_offline(self) -> None:
@@ -341,7 +341,7 @@ class LogWriter:
                     self.on_disk_failure(f"{log.directory}: writing failed: {error}")
                 continue
             if error is None:
-                log.run_written(run)
+                log.write_completed(run)
                 self._written(log, run.size, run.batches)
                 if asked is None:
                     written_logs.append(log)
@@ -354,14 +354,14 @@ class LogWriter:
                 return
             if asked is not None:
                 asked()
-            if log.gathered:
-                self.touched(log)
+            if log.buffered_bytes:
+                self.mark_dirty(log)
         _notify(written_logs)
         self._after_writes()
 
     def _written(self, log: PartitionLog, size: int, batches: int) -> None:
         """Account for `size` written bytes, and request a sync or checkpoint if one is due."""
-        exposure = self.exposure
+        exposure = self.uncheckpointed
         exposure.written += size
         exposure.cost += size + batches * self._batch_bytes
         log.appended_bytes += size
@@ -386,13 +386,13 @@ class LogWriter:
             self.on_disk_failure(f"{log.directory}: writing failed: {error}")
             return
         if error.errno in DISK_FULL:
-            self.reserve.noticed()
+            self.reserve.check_if_full()
         now = self._clock.monotonic_ms()
         if self._complained_ms is None or now - self._complained_ms >= _COMPLAIN_MS:
             self._complained_ms = now
             name = errno.errorcode.get(error.errno or 0, str(error))
             logger.warning("%s: %d bytes could not be written: %s", log.directory, run.size, name)
-        log.run_failed(run)
+        log.write_failed(run)
         if log.listener is not None:
             log.listener.on_failed(ErrorCode.KAFKA_STORAGE_ERROR)
 
@@ -404,18 +404,20 @@ class LogWriter:
         """
         waiting = self._in_flight_bytes
         if waiting or self._held:
-            waiting += sum(log.gathered for log in self._in_flight) + sum(log.gathered for log in self._held)
+            waiting += sum(log.buffered_bytes for log in self._in_flight) + sum(
+                log.buffered_bytes for log in self._held
+            )
         bound = self._config.pending_bytes_max
-        behind = waiting > bound // (8 if self.behind else 4)
-        if behind != self.behind:
-            self.behind = behind
-            self.on_behind()
+        behind = waiting > bound // (8 if self.backpressure else 4)
+        if behind != self.backpressure:
+            self.backpressure = behind
+            self.on_backpressure()
         stalled = waiting > bound // (2 if self._stalled else 1)
         if stalled != self._stalled:
             self._stalled = stalled
             logger.warning("appends are %s", "rejected: the disk is too slow" if stalled else "accepted again")
             for log in self.logs():
-                log.refuse_appends(self.refusal(log))
+                log.reject_appends(self.refusal(log))
 
 
 def _notify(written: list[PartitionLog]) -> None:
@@ -427,7 +429,7 @@ def _notify(written: list[PartitionLog]) -> None:
 
 def write_in_reserve(files: Files, run: Run, error: OSError, reserve: Reserve) -> None:
     """Retry a write that failed on a full disk, after releasing the reserve. Raises OSError, WriteRollbackFailed."""
-    if error.errno not in DISK_FULL or not reserve.give_up():
+    if error.errno not in DISK_FULL or not reserve.release():
         raise error
     write_run(files, run)
 

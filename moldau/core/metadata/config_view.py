@@ -131,14 +131,14 @@ class ConfigView:
         found = dict(self.given)
         for dynamic in (cluster, own):
             for key, text in dynamic.items():
-                if self._counts(key, text):
+                if self._is_applicable(key, text):
                     for spelling in SPELLINGS.get(key, ()):
                         found.pop(spelling, None)
                     found[key] = text
         self._settings = (cluster, own, found if cluster or own else self.given)
         return self._settings[2]
 
-    def _counts(self, key: str, text: str) -> bool:
+    def _is_applicable(self, key: str, text: str) -> bool:
         option = self.options.get(key)
         if option is None or option.update == READ_ONLY:
             return False
@@ -217,7 +217,7 @@ class ConfigView:
         for name, source in ((self._node_id, Source.DYNAMIC_BROKER), (CLUSTER_DEFAULT, Source.DYNAMIC_DEFAULT)):
             known = {row.name for row in rows}
             strangers = image.config(ResourceType.BROKER, name).items()
-            rows += [self._stranger(key, text, source) for key, text in strangers if key not in known]
+            rows += [self._unknown_entry(key, text, source) for key, text in strangers if key not in known]
         return sorted(rows, key=lambda row: row.name)
 
     def cluster_rows(self, image: ClusterImage) -> list[Row]:
@@ -226,7 +226,7 @@ class ConfigView:
         for key, value in sorted(image.config(ResourceType.BROKER, CLUSTER_DEFAULT).items()):
             option = self.options.get(key)
             if option is None:
-                rows.append(self._stranger(key, value, Source.DYNAMIC_DEFAULT))
+                rows.append(self._unknown_entry(key, value, Source.DYNAMIC_DEFAULT))
                 continue
             read_only = option.update == READ_ONLY
             synonyms = [Synonym(key, value, Source.DYNAMIC_DEFAULT)]
@@ -235,7 +235,7 @@ class ConfigView:
             rows.append(row.hidden() if option.secret else row)
         return rows
 
-    def _stranger(self, key: str, text: str, source: Source) -> Row:
+    def _unknown_entry(self, key: str, text: str, source: Source) -> Row:
         """An unknown key may hold a secret, so its value is hidden, as in Kafka."""
         plain = key in self._plain
         value = text if plain else None
@@ -248,11 +248,11 @@ class ConfigView:
         As in Kafka, the list starts at the first source that has this exact key; synonyms before it are omitted.
         """
         names = SPELLINGS.get(key, (key,))
-        found = list(self._places(image, names))
+        found = list(self._sources(image, names))
         start = next((at for at, synonym in enumerate(found) if synonym.name == key), len(found))
         return found[start:]
 
-    def _places(self, image: ClusterImage, names: tuple[str, ...]) -> Iterator[Synonym]:
+    def _sources(self, image: ClusterImage, names: tuple[str, ...]) -> Iterator[Synonym]:
         own = image.config(ResourceType.BROKER, self._node_id)
         cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
         for texts, source in (

@@ -62,7 +62,7 @@ def is_conditional(settings: Mapping[str, str]) -> bool:
 def not_acted_on(settings: Mapping[str, str]) -> list[str]:
     """The keys among these topic configs that are accepted but have no effect."""
     options = topic_options()
-    return [key for key, text in settings.items() if key in options and options[key].asks_in_vain(text)]
+    return [key for key, text in settings.items() if key in options and options[key].has_no_effect(text)]
 
 
 def _replay(draft: ImageDraft, record: ConfigRecord) -> None:

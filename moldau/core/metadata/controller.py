@@ -112,7 +112,7 @@ class Controller:
         return self.writer.latest
 
     @property
-    def _elsewhere(self) -> ControllerChannel | None:
+    def _remote_controller(self) -> ControllerChannel | None:
         """The channel to the active controller; None if that is this node, or there is no other."""
         return None if self.writer.active else self.channel
 
@@ -122,16 +122,16 @@ class Controller:
         """Load the stored metadata, and with it `quorum.voters`. Raises StorageError."""
         self.writer.load()
 
-    def take_part(self) -> None:
+    def join_quorum(self) -> None:
         """Join a quorum of several nodes. The broker then registers with a request. Raises StorageError."""
-        self.writer.take_part()
+        self.writer.join_quorum()
 
     def start(self, registration: Registration) -> Pending[Refusal | bool]:
         """Become leader as the only voter, register this broker and restore its leaderships. True once committed.
 
         Raises StorageError if the metadata is unusable.
         """
-        self.writer.take_part()
+        self.writer.join_quorum()
         decision = brokers.decide_registration(registration, self.quorum.end_offset)
         self.broker_id, self.broker_epoch = registration.broker_id, decision.answer
         refused = self.writer.append(decision.records)
@@ -211,20 +211,20 @@ class Controller:
 
     def ensure_topics(self, names: Sequence[str], admit: Admit = unlimited) -> Pending[Answers | Refusal]:
         """Like `ensure_topic`, for several topics in one decision, with one result per name."""
-        wanted = self.automatic(names)
-        elsewhere = self._elsewhere
+        wanted = self.auto_create_specs(names)
+        elsewhere = self._remote_controller
         if elsewhere is None:
             return self.create_topics(wanted, admit=admit)
         answer: Pending[Answers | Refusal] = Pending()
 
         def heard(outcome: Answers | Refusal) -> None:
-            self._say_if_denied(outcome)
+            self._warn_if_denied(outcome)
             answer.complete(outcome)
 
         remote.create_topics(elsewhere, wanted).then(heard)
         return answer
 
-    def _say_if_denied(self, outcome: Answers | Refusal) -> None:
+    def _warn_if_denied(self, outcome: Answers | Refusal) -> None:
         """Log the first denial. Clients only see that no coordinator is available, and retry forever."""
         for name, made in () if isinstance(outcome, Refusal) else outcome.items():
             if isinstance(made, Refusal) and made.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
@@ -237,19 +237,19 @@ class Controller:
 
     def allocate_producer_ids(self) -> Pending[range | Refusal]:
         """The next block of producer ids for this broker."""
-        elsewhere = self._elsewhere
+        elsewhere = self._remote_controller
         if elsewhere is not None:
             return remote.allocate_producer_ids(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch))
         return self.writer.submit(producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch), WAIT_MS)
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> Pending[Refusal | bool]:
         """Record the log directories of this broker's replicas, by (topic id, partition). True once committed."""
-        elsewhere = self._elsewhere
+        elsewhere = self._remote_controller
         if elsewhere is not None:
             return remote.assign_directories(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch), wanted)
         return self.writer.accept_all(directories.decide_assignment(self.latest, self.broker_id, wanted))
 
-    def keep_directories(self, online: Sequence[bytes]) -> Pending[Refusal | bool]:
+    def set_online_directories(self, online: Sequence[bytes]) -> Pending[Refusal | bool]:
         """Record that only these directories are online. True once committed.
 
         Partitions in the failed directories move their leadership to another in-sync replica, if there is one.
@@ -329,7 +329,7 @@ class Controller:
             return self.writer.accept(Decision([], refused))
         records = decision.records
         if level is not None and not records:
-            return self.writer.agreed()
+            return self.writer.when_committed()
         if any(record.name == features.ELIGIBLE_REPLICAS_VERSION and record.feature_level for record in records):
             minimum = self._settings.topics(self.latest, "").min_insync_replicas
             records = [*eligible.before_first(self.latest, minimum), *records]
@@ -344,11 +344,11 @@ class Controller:
         self.writer.tick()
         self.membership.tick()
 
-    def automatic(self, names: Sequence[str]) -> list[NewTopic]:
+    def auto_create_specs(self, names: Sequence[str]) -> list[NewTopic]:
         """The specifications with which these topics are auto-created."""
-        return [self._automatic(name) for name in names]
+        return [self._auto_create_spec(name) for name in names]
 
-    def _automatic(self, name: str) -> NewTopic:
+    def _auto_create_spec(self, name: str) -> NewTopic:
         """An internal topic's replication factor is capped at the number of registered brokers, running or not.
 
         Brokers on one machine count as one, because their replicas would be lost together.

@@ -39,9 +39,9 @@ class Evidence:
         self._ended = ended
         self._refused: dict[BrokerEpoch, Address] = {}
         self._heard_once: dict[BrokerEpoch, Address] = {}  # those that sent one heartbeat after the refusal
-        self._misleading: set[Address] = set()
+        self._unreliable_addresses: set[Address] = set()
 
-    def look_for(self, broker: BrokerImage) -> None:
+    def check_address(self, broker: BrokerImage) -> None:
         """Check whether a suspect broker's address still accepts connections."""
         address = self._address(broker)
         if address is not None:
@@ -68,7 +68,7 @@ class Evidence:
             return None
         address = Address(endpoint.host, endpoint.port, endpoint.name)
         elsewhere = _is_loopback(endpoint.host) and not self._own_host_is_local
-        return None if elsewhere or address in self._misleading else address
+        return None if elsewhere or address in self._unreliable_addresses else address
 
     def _ask(self, broker: BrokerEpoch, address: Address, tries: int) -> None:
         heard = partial(self._judge, broker, address, tries - 1)
@@ -82,7 +82,7 @@ class Evidence:
         elif outcome is LinkFailure.LOST and tries_left:
             self._ask(broker, address, tries_left)
 
-    def lives(self, broker: BrokerEpoch) -> bool:
+    def heartbeat_proves_alive(self, broker: BrokerEpoch) -> bool:
         """Whether this heartbeat of a fenced broker proves that it is alive.
 
         The first one after a refused connection may have been in flight when the process exited. A second one shows
@@ -94,7 +94,7 @@ class Evidence:
             return False
         address = self._heard_once.pop(broker, None)
         if address is not None:
-            self._misleading.add(address)
+            self._unreliable_addresses.add(address)
             log.warning(
                 "broker %d is alive, although %s:%d refuses connections from this node: it will not be probed again",
                 broker.broker_id,

@@ -103,7 +103,7 @@ class BrokerImage:
         return not self.fenced and not self.in_controlled_shutdown
 
     @property
-    def takes_new(self) -> bool:
+    def accepts_new_replicas(self) -> bool:
         """Whether it has a directory that is not cordoned. A broker that lists no directories has one."""
         return not self.cordoned or not set(self.directories) <= set(self.cordoned)
 

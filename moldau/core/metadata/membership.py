@@ -57,28 +57,28 @@ class Membership:
         self._sessions = Sessions(config.session_timeout_ms)
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
-        self._found = ClusterImage()  # the image when this controller became active
+        self._image_at_takeover = ClusterImage()  # the image when this controller became active
         # sent a heartbeat since; per broker, the epoch in `_found` and the newest
         self._heard: set[BrokerEpoch] = set()
-        self.evidence: Evidence | None = None  # set if there are other nodes
+        self.liveness_probe: Evidence | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive
         self.defer: Callable[[Callable[[], None]], object] = _at_once  # to the next loop iteration
-        self._becoming: set[BrokerEpoch] = set()
+        self._in_transition: set[BrokerEpoch] = set()
         self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
         self._replaced: deque[bytes] = deque(maxlen=REPLACED_KEPT)  # incarnation ids
         writer.on_lead = self._lead
-        writer.on_taken_back = self._look_again
+        writer.on_rollback = self._restore_sessions
 
     def _lead(self) -> None:
         now_ms = self._clock.monotonic_ms()
-        self._sessions.begin_all(self._writer.latest, now_ms)
-        self._found, self._heard = self._writer.latest, set()
+        self._sessions.start_all(self._writer.latest, now_ms)
+        self._image_at_takeover, self._heard = self._writer.latest, set()
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
         self._unclean_due_ms = now_ms  # the previous controller may have failed before holding an election
-        self._ask_silent_ones(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
+        self._probe_silent_brokers(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
 
-    def _look_again(self) -> None:
-        self._sessions.begin_missing(self._writer.latest, self._clock.monotonic_ms())
+    def _restore_sessions(self) -> None:
+        self._sessions.start_missing(self._writer.latest, self._clock.monotonic_ms())
 
     def connection_lost(self, broker: BrokerEpoch) -> None:
         """Probe a broker whose heartbeat connection has closed."""
@@ -87,8 +87,8 @@ class Membership:
             self._suspect(found)
 
     def _suspect(self, broker: BrokerImage) -> None:
-        if self.evidence is not None and not broker.fenced and broker.id != self.own_id:
-            self.evidence.look_for(broker)
+        if self.liveness_probe is not None and not broker.fenced and broker.id != self.own_id:
+            self.liveness_probe.check_address(broker)
 
     # --- requests --------------------------------------------------------------------------------------------------
 
@@ -115,7 +115,7 @@ class Membership:
                 refused = self._writer.append([record])
             if refused is None and known is not None and before is not None and before.epoch != epoch:
                 self._sessions.end(before)
-                inherited = self._found.brokers.get(known.id)
+                inherited = self._image_at_takeover.brokers.get(known.id)
                 if inherited is None or inherited.epoch != known.epoch:
                     self._heard.discard(before)
                 self._replaced.append(known.incarnation_id)
@@ -130,9 +130,9 @@ class Membership:
         if refused is not None:
             registered(refused)
         else:
-            if before in self._becoming and known is not None and known.incarnation_id != request.incarnation_id:
+            if before in self._in_transition and known is not None and known.incarnation_id != request.incarnation_id:
                 self._ended.add(before)  # otherwise the two would keep undoing each other's partition changes
-            settings, takeover = self._settings, registering.Takeover(self._found, self._heard)
+            settings, takeover = self._settings, registering.Takeover(self._image_at_takeover, self._heard)
             self._in_slices(
                 lambda latest: registering.records_for_broker(latest, request, settings, takeover), registered
             )
@@ -149,7 +149,12 @@ class Membership:
             return answer
         fenced = writer.latest.brokers[request.broker_id].fenced
         # A heartbeat with want_fence may be another process reporting this broker's exit, so it is no sign of life.
-        if fenced and not request.want_fence and self.evidence is not None and not self.evidence.lives(broker):
+        if (
+            fenced
+            and not request.want_fence
+            and self.liveness_probe is not None
+            and not self.liveness_probe.heartbeat_proves_alive(broker)
+        ):
             answer.complete(BrokerHeartbeatResponse(is_fenced=True))
             return answer
         session = self._sessions.heard(broker, request.current_metadata_offset, self._clock.monotonic_ms())
@@ -177,7 +182,7 @@ class Membership:
                 lambda code: answer.complete(BrokerHeartbeatResponse(error_code=code)),
             )
 
-        self._become(broker, state, done)
+        self._transition(broker, state, done)
         return answer
 
     def _notice_full_restart(self) -> None:
@@ -276,7 +281,7 @@ class Membership:
             self.fence(broker)
         silence_ms = self._config.silence_max_ms
         if silence_ms:
-            self._ask_silent_ones(now_ms - silence_ms + silence_ms // ANSWER_PART)
+            self._probe_silent_brokers(now_ms - silence_ms + silence_ms // ANSWER_PART)
         image, settings = self._writer.latest, self._settings
         if now_ms >= self._rebalance_due_ms:
             balanced = not self._config.rebalances_leaders or self._elect(leadership.elect_preferred(image, settings))
@@ -287,17 +292,17 @@ class Membership:
             done = self._elect(leadership.elect_uncleanly(image, settings))
             self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms
 
-    def _ask_silent_ones(self, since_ms: int) -> None:
+    def _probe_silent_brokers(self, since_ms: int) -> None:
         """Probe the brokers that have sent no heartbeat since `since_ms`."""
-        if self.evidence is None:
+        if self.liveness_probe is None:
             return
         answer_ms = self._config.silence_max_ms // ANSWER_PART or TIMEOUT_MS
         for broker in self._sessions.silent(since_ms):
             found = self._writer.latest.brokers.get(broker.broker_id)
             if found is not None and found.live and found.epoch == broker.epoch and found.id != self.own_id:
-                self.evidence.ask(found, answer_ms, self._relieve)
+                self.liveness_probe.ask(found, answer_ms, self._on_hung_broker)
 
-    def _relieve(self, broker: BrokerEpoch) -> None:
+    def _on_hung_broker(self, broker: BrokerEpoch) -> None:
         """Move leadership away from a hung broker, unless it has sent a heartbeat since the probe."""
         image = self._writer.latest
         hangs = self._config.silence_max_ms > 0 and self._sessions.doubted(broker)
@@ -311,19 +316,19 @@ class Membership:
         def done(refused: Refusal | None) -> None:
             if refused is not None:
                 log.error("broker %d cannot be fenced: %s", broker.broker_id, refused.message or refused.code.name)
-                self._look_again()
+                self._restore_sessions()
 
         self._sessions.end(broker)
-        if broker in self._becoming:
+        if broker in self._in_transition:
             self._ended.add(broker)
         elif heartbeats.epoch_problem(self._writer.latest, *broker) is None:
-            self._become(broker, State.FENCED, done)
+            self._transition(broker, State.FENCED, done)
 
-    def _become(self, broker: BrokerEpoch, state: State, then: Callable[[Refusal | None], None]) -> None:
+    def _transition(self, broker: BrokerEpoch, state: State, then: Callable[[Refusal | None], None]) -> None:
         """Move a broker to `state`, unless it is in that state or another transition is running."""
         found = self._writer.latest.brokers[broker.broker_id]
         before = heartbeats.state_of(found)
-        if before is state or broker in self._becoming:
+        if before is state or broker in self._in_transition:
             then(None)
             return
         log.info("broker %d: %s, was %s", broker.broker_id, state.value, before.value)
@@ -334,7 +339,7 @@ class Membership:
             return partitions(image) if goes_on else iter(())
 
         def done(refused: Refusal | None) -> None:
-            self._becoming.discard(broker)
+            self._in_transition.discard(broker)
             if broker in self._ended:
                 self._ended.discard(broker)
                 self.fence(broker)
@@ -342,7 +347,7 @@ class Membership:
                 refused = self._writer.append(last)
             then(refused)
 
-        self._becoming.add(broker)
+        self._in_transition.add(broker)
         refused = self._writer.append(first) if first else None
         if refused is not None:
             done(refused)

@@ -48,7 +48,7 @@ def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: i
 
 def able_to_take(brokers: Iterable[BrokerImage]) -> list[BrokerImage]:
     """The brokers that may get new replicas."""
-    return [broker for broker in brokers if broker.takes_new and not _leaves(broker)]
+    return [broker for broker in brokers if broker.accepts_new_replicas and not _leaves(broker)]
 
 
 def _leaves(broker: BrokerImage) -> bool:

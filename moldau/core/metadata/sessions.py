@@ -42,7 +42,7 @@ class Sessions:
         self._sessions: dict[BrokerEpoch, Session] = {}
         self._looked_ms = 0
 
-    def begin_all(self, image: ClusterImage, now_ms: int) -> None:
+    def start_all(self, image: ClusterImage, now_ms: int) -> None:
         """This controller became active: start a session for every unfenced broker."""
         self._looked_ms = now_ms
         self._sessions = {
@@ -51,7 +51,7 @@ class Sessions:
             if not broker.fenced
         }
 
-    def begin_missing(self, image: ClusterImage, now_ms: int) -> None:
+    def start_missing(self, image: ClusterImage, now_ms: int) -> None:
         """After a rollback: start a session for each unfenced broker that has none."""
         for broker in image.brokers.values():
             if not broker.fenced:

@@ -68,7 +68,7 @@ class MetadataWriter:
         self.latest = self.image
         self.on_image: list[ImageListener] = []
         self.on_lead: Callable[[], None] = _nobody
-        self.on_taken_back: Callable[[], None] = _nobody
+        self.on_rollback: Callable[[], None] = _nobody
         self.active = False
         self.unclean_elections = 0  # that this node decided
         self._appended: deque[_Appended] = deque()
@@ -103,7 +103,7 @@ class MetadataWriter:
             raise StorageError(f"the metadata log cannot be replayed: {error}") from error
         return loader.image()
 
-    def take_part(self) -> None:
+    def join_quorum(self) -> None:
         """Join the quorum. The only voter is leader when this returns. Raises StorageError."""
         self.load()
         self.quorum.start()
@@ -185,7 +185,7 @@ class MetadataWriter:
         else:
             answer()
 
-    def agreed(self) -> Pending[Refusal | bool]:
+    def when_committed(self) -> Pending[Refusal | bool]:
         """True once the whole log is committed, including the quorum's control records."""
         pending: Pending[Refusal | bool] = Pending()
         end = self.quorum.end_offset
@@ -298,7 +298,7 @@ class MetadataWriter:
         self.latest = self._appended[-1].image if self._appended else self.image
         if self._aborted > end_offset:
             self._aborted = -1
-        self.on_taken_back()
+        self.on_rollback()
         refused = [waiting for waiting in self._waiting if waiting.end > end_offset]
         self._waiting = deque(waiting for waiting in self._waiting if waiting.end <= end_offset)
         for waiting in refused:

@@ -65,16 +65,16 @@ class Channel(asyncio.BufferedProtocol):
     """The asyncio protocol of one connection. It cannot be reopened."""
 
     __slots__ = (
-        "_awaited",
         "_buffer",
         "_client_id",
         "_correlation_id",
         "_descriptor",
         "_filled",
         "_frame",
+        "_in_flight",
         "_loop",
+        "_negotiated",
         "_on_closed",
-        "_spoken",
         "_transport",
         "_view",
         "_watch",
@@ -86,14 +86,14 @@ class Channel(asyncio.BufferedProtocol):
     def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, on_closed: Callable[[], None]) -> None:
         self.closed = False
         self.versions: Mapping[int, tuple[int, int]] = {}  # the other node's version ranges, by API key
-        self._spoken: dict[type[Any], _Spoken] = {}  # by request type: the highest common version
+        self._negotiated: dict[type[Any], _Spoken] = {}  # by request type: the highest common version
         self._loop = loop
         self._client_id = client_id
         self._on_closed = on_closed
         self._transport: asyncio.Transport | None = None
         self._correlation_id = 0
         self._descriptor = -1  # the socket's descriptor, if writes may bypass the transport
-        self._awaited: deque[_Awaited] = deque()
+        self._in_flight: deque[_Awaited] = deque()
         self._buffer = bytearray(SHARED_BYTES)
         self._view = memoryview(self._buffer)
         self._filled = 0
@@ -103,12 +103,12 @@ class Channel(asyncio.BufferedProtocol):
 
     @property
     def idle(self) -> bool:
-        return not self._awaited
+        return not self._in_flight
 
     def send(self, request: Any, then: Callable[[Outcome], None], deadline: float) -> None:
         """Send with the highest version that both sides support."""
         kind = type(request)
-        spoken = self._spoken.get(kind)
+        spoken = self._negotiated.get(kind)
         if spoken is None:
             api = APIS[schema_of(kind).key]
             low, high = self.versions.get(api.key, (0, -1))
@@ -117,7 +117,7 @@ class Channel(asyncio.BufferedProtocol):
                 log.warning("%s is not supported by the other node", api.name)
                 self._loop.call_soon(then, LinkFailure.UNSUPPORTED)
                 return
-            spoken = self._spoken[kind] = _spoken_in(api.key, version)
+            spoken = self._negotiated[kind] = _spoken_in(api.key, version)
         self._send(request, spoken, then, deadline)
 
     def send_version(self, request: Any, version: int, then: Callable[[Outcome], None], deadline: float) -> None:
@@ -138,7 +138,7 @@ class Channel(asyncio.BufferedProtocol):
         correlation_id = self._correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
         flexible = spoken.flexible_request
         self._write(transport, request_frame(api.key, version, correlation_id, self._client_id, body, flexible))
-        self._awaited.append(_Awaited(correlation_id, spoken, then, deadline))
+        self._in_flight.append(_Awaited(correlation_id, spoken, then, deadline))
         if self._watch is None or deadline < self._watch_deadline:
             self._watch_until(deadline)
 
@@ -163,7 +163,7 @@ class Channel(asyncio.BufferedProtocol):
             self._watch.cancel()
         if self._transport is not None:
             self._transport.abort()
-        awaited, self._awaited = self._awaited, deque()
+        awaited, self._in_flight = self._in_flight, deque()
         for each in awaited:
             self._loop.call_soon(each.then, why)
         self._on_closed()
@@ -179,15 +179,15 @@ class Channel(asyncio.BufferedProtocol):
     def _check_deadlines(self) -> None:
         """Close the connection if a response is late, as Kafka does: a socket on a dead route looks healthy."""
         self._watch = None
-        if not self._awaited:
+        if not self._in_flight:
             return
         now = self._loop.time()
-        late = [each for each in self._awaited if each.deadline <= now]
+        late = [each for each in self._in_flight if each.deadline <= now]
         if not late:
-            self._watch_until(min(each.deadline for each in self._awaited))
+            self._watch_until(min(each.deadline for each in self._in_flight))
             return
         for each in late:
-            self._awaited.remove(each)
+            self._in_flight.remove(each)
             self._loop.call_soon(each.then, LinkFailure.TIMED_OUT)
         self.close()
 
@@ -210,17 +210,17 @@ class Channel(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         self._filled += nbytes
         if self._frame is None:
-            self._cut()
+            self._split_frames()
         elif self._filled == len(self._frame):
             frame, self._frame, self._filled = self._frame, None, 0
             self._receive(frame)
 
-    def _cut(self) -> None:
+    def _split_frames(self) -> None:
         """Dispatch the complete responses in the buffer. The rest moves to its start, or to a dedicated buffer."""
         start, end = 0, self._filled
         while end - start >= _SIZE.size and not self.closed:
             (size,) = _SIZE.unpack_from(self._buffer, start)
-            if not 0 < size <= RESPONSE_MAX or not self._awaited:
+            if not 0 < size <= RESPONSE_MAX or not self._in_flight:
                 log.warning("closing a connection: the other node sent data that is not a response")
                 self.close()
                 return
@@ -240,9 +240,9 @@ class Channel(asyncio.BufferedProtocol):
         self._filled = end - start
 
     def _receive(self, frame: bytes | bytearray) -> None:
-        if not self._awaited:  # the previous response's callback closed the connection
+        if not self._in_flight:  # the previous response's callback closed the connection
             return
-        correlation_id, spoken, then, _ = self._awaited.popleft()
+        correlation_id, spoken, then, _ = self._in_flight.popleft()
         try:
             start = parse_response_header(frame, correlation_id, spoken.flexible_response)
             response, _ = spoken.decode(frame, start, len(frame))

@@ -47,11 +47,11 @@ class Slice(Protocol):
     def release(self) -> None: ...
 
     @property
-    def unproven(self) -> object: ...  # if not None, `verify` must run before sending
+    def unverified(self) -> object: ...  # if not None, `verify` must run before sending
 
-    def prove(self) -> None: ...
+    def verify(self) -> None: ...
 
-    def proven(self) -> None: ...
+    def mark_verified(self) -> None: ...
 
 
 Chunk = bytes | Slice
@@ -177,7 +177,7 @@ class Outbox:
         else:
             position = chunk.position + self._sent
             if position >= self._warm_until:
-                if chunk.unproven is not None or not is_warm(chunk, position):
+                if chunk.unverified is not None or not is_warm(chunk, position):
                     self._read_cold(chunk, position)
                     return False
                 self._warm_until = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
@@ -232,8 +232,8 @@ class Outbox:
         end = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
 
         def read_through() -> None:
-            if chunk.unproven is not None:
-                chunk.prove()
+            if chunk.unverified is not None:
+                chunk.verify()
             at = position
             while at < end:
                 got = len(os.pread(handle, min(MIB, end - at), at))
@@ -243,7 +243,7 @@ class Outbox:
 
         def finished(_result: None, error: BaseException | None) -> None:
             if error is None:
-                chunk.proven()
+                chunk.mark_verified()
             chunk.release()
             if self._waits_for != "disk":
                 return
@@ -283,7 +283,7 @@ def _copy_short(chunks: list[Chunk]) -> list[Chunk]:
     for chunk in chunks:
         if isinstance(chunk, bytes):
             run.append(chunk)
-        elif len(chunk) <= COPY_MAX and chunk.unproven is None and (data := _read_warm(chunk)) is not None:
+        elif len(chunk) <= COPY_MAX and chunk.unverified is None and (data := _read_warm(chunk)) is not None:
             run.append(data)
             chunk.release()
         else:

@@ -141,7 +141,7 @@ class SecureOutbox(Outbox):
                 got = wanted
             else:
                 position = chunk.position + sent
-                got = _read(chunk, position, room[filled : filled + wanted]) if chunk.unproven is None else 0
+                got = _read(chunk, position, room[filled : filled + wanted]) if chunk.unverified is None else 0
                 if not got and not filled:
                     self._read_cold(chunk, position)
                     return 0

@@ -200,7 +200,7 @@ class SecureTransport:
         if self._closing:
             return
         if not self.secured:
-            self._shake_hands()
+            self._handshake()
             if not self.secured or self._closing:  # a rejected peer's requests are never processed
                 return
         if self._paused:  # paused during the handshake, which had to be read anyway
@@ -240,7 +240,7 @@ class SecureTransport:
             if not self._paused:
                 self._readable()
 
-    def _shake_hands(self) -> None:
+    def _handshake(self) -> None:
         """Continue the handshake with the bytes received so far."""
         there = self._receive()
         try:

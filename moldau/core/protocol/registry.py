@@ -113,7 +113,7 @@ class Api(NamedTuple):
     listeners: frozenset[ListenerKind]
     forwarded: bool
 
-    def speaks(self, version: int) -> bool:
+    def supports(self, version: int) -> bool:
         return self.min_version <= version <= self.max_version
 
     def flexible_request(self, version: int) -> bool:

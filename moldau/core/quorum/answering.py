@@ -87,11 +87,11 @@ class Answers:
         if asked is None or not _VALID[kind](request, asked):
             return _RESPONSES[kind](error_code=ErrorCode.INVALID_REQUEST)
         answer = self._kinds[kind](request, asked, version, listener)
-        return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._quorum.forgetful else answer
+        return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._quorum.halted else answer
 
     def _is_claim(self, request: Any, cluster_id: str) -> bool:
         quorum = self._quorum
-        if not quorum.self_formatted or quorum.forgetful:
+        if not quorum.self_formatted or quorum.halted:
             return False
         alone = quorum.raft.alone
         just_founded = alone and quorum.epoch <= 1 and not self._was_fetched
@@ -105,15 +105,15 @@ class Answers:
         code, granted = ErrorCode.NONE, False
         if asked.replica_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
-        elif not self._is_meant(request.voter_id, asked.voter_directory_id):
-            raft.learn(asked.replica_epoch, -1, (), now_ms)
+        elif not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
+            raft.observe_leader(asked.replica_epoch, -1, (), now_ms)
             code = ErrorCode.INVALID_VOTER_KEY
         else:
             candidate = ReplicaKey(asked.replica_id, asked.replica_directory_id)
             end = LogEnd(asked.last_offset_epoch, asked.last_offset)
             granted = raft.vote(candidate, asked.replica_epoch, end, now_ms, pre_vote=asked.pre_vote)
-        quorum.settle()
-        leads = quorum.leadership.as_told_to(asked.replica_id)
+        quorum.process_ready()
+        leads = quorum.leadership.as_reported_to(asked.replica_id)
         return wire.voted(code, leads, listener, version, granted=granted)
 
     def _begin_epoch(
@@ -125,11 +125,13 @@ class Answers:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
             where = wire.endpoints_of(request.leader_endpoints)
-            quorum.raft.learn(asked.leader_epoch, asked.leader_id, where, self._now_ms())
-            if not self._is_meant(request.voter_id, asked.voter_directory_id):
+            quorum.raft.observe_leader(asked.leader_epoch, asked.leader_id, where, self._now_ms())
+            if not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
                 code = ErrorCode.INVALID_VOTER_KEY
-        quorum.settle()
-        return wire.begun(code, quorum.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
+        quorum.process_ready()
+        return wire.begun(
+            code, quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch), listener, version
+        )
 
     def _end_epoch(
         self, request: EndQuorumEpochRequest, asked: EndedEpoch, version: int, listener: str
@@ -140,16 +142,18 @@ class Answers:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
             where = wire.endpoints_of(request.leader_endpoints)
-            quorum.raft.learn(asked.leader_epoch, asked.leader_id, where, now_ms)
+            quorum.raft.observe_leader(asked.leader_epoch, asked.leader_id, where, now_ms)
             successors = [
                 ReplicaKey(each.candidate_id, each.candidate_directory_id) for each in asked.preferred_candidates
             ]
             successors = successors or [ReplicaKey(id, ZERO_UUID) for id in asked.preferred_successors]
-            quorum.raft.ended(asked.leader_id, successors, now_ms)
-        quorum.settle()
-        return wire.ended(code, quorum.leadership.as_told_to(asked.leader_id, asked.leader_epoch), listener, version)
+            quorum.raft.on_end_epoch(asked.leader_id, successors, now_ms)
+        quorum.process_ready()
+        return wire.ended(
+            code, quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch), listener, version
+        )
 
-    def _is_meant(self, id: int, directory_id: bytes) -> bool:
+    def _is_addressed_to_me(self, id: int, directory_id: bytes) -> bool:
         """Whether a request is addressed to this voter, and not to an earlier one at the same address."""
         return id < 0 or ReplicaKey(id, directory_id).matches(self._quorum.me)
 
@@ -158,14 +162,14 @@ class Answers:
     def _fetch(self, request: FetchRequest, _asked: FetchPartition, version: int, listener: str) -> Any:
         self._was_fetched = True
         answer = self._read(request, version, listener)
-        self._quorum.settle()  # this fetch may complete a majority
-        if request.max_wait_ms <= 0 or self._says_something(request, answer):
+        self._quorum.process_ready()  # this fetch may complete a majority
+        if request.max_wait_ms <= 0 or self._is_worth_sending(request, answer):
             return answer
         waiting: Pending[FetchResponse] = Pending()
         place = _Waiting(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
         waiting.on_abandoned = lambda: self.waiting.remove(place) if place in self.waiting else None
         self.waiting.append(place)
-        self._quorum.settle()  # sets the timer
+        self._quorum.process_ready()  # sets the timer
         return waiting
 
     def _read(self, request: FetchRequest, version: int, listener: str) -> FetchResponse:
@@ -174,7 +178,7 @@ class Answers:
         asked: FetchPartition = request.topics[0].partitions[0]
         replica_id = request.replica_state.replica_id if request.replica_id < 0 else request.replica_id
         answer = PartitionData(0, high_watermark=NO_WATERMARK, records=b"")
-        answer.error_code = self._quorum.leads(asked.current_leader_epoch)
+        answer.error_code = self._quorum.leader_error(asked.current_leader_epoch)
         progress = quorum.raft.progress
         if not answer.error_code and progress is not None:
             try:
@@ -191,7 +195,7 @@ class Answers:
             answer.log_start_offset = quorum.log.start_offset
             if progress.high_watermark is not None:
                 answer.high_watermark = progress.high_watermark
-        return wire.fetched(answer, quorum.leadership.as_told_to(replica_id), listener, version)
+        return wire.fetched(answer, quorum.leadership.as_reported_to(replica_id), listener, version)
 
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
         """Fill in records, or the diverging epoch, or the snapshot that the replica needs first."""
@@ -224,7 +228,7 @@ class Answers:
             found.append(batch)
         answer.records = b"".join(found)
 
-    def _says_something(self, request: FetchRequest, answer: FetchResponse) -> bool:
+    def _is_worth_sending(self, request: FetchRequest, answer: FetchResponse) -> bool:
         """Whether a response should be sent before the fetch's max wait is over."""
         partition: PartitionData = answer.responses[0].partitions[0]
         cut = partition.diverging_epoch.epoch >= 0 or partition.snapshot_id.epoch >= 0
@@ -235,16 +239,16 @@ class Answers:
         self, request: FetchSnapshotRequest, asked: AskedSnapshot, version: int, listener: str
     ) -> FetchSnapshotResponse:
         quorum = self._quorum
-        answer = PartitionSnapshot(0, self._quorum.leads(asked.current_leader_epoch), unaligned_records=b"")
+        answer = PartitionSnapshot(0, self._quorum.leader_error(asked.current_leader_epoch), unaligned_records=b"")
         id = SnapshotId(asked.snapshot_id.end_offset, asked.snapshot_id.epoch)
         if not answer.error_code:
             answer.error_code = self._fill_piece(answer, id, asked.position, request.max_bytes)
         if not answer.error_code:
             key, now_ms = ReplicaKey(request.replica_id, asked.replica_directory_id), self._now_ms()
-            quorum.raft.replica_heard(key, now_ms)
+            quorum.raft.on_replica_contact(key, now_ms)
             if key in self._readers or len(self._readers) < READERS_MAX:
                 self._readers[key] = _Reader(id, now_ms)
-        leads = quorum.leadership.as_told_to(request.replica_id)
+        leads = quorum.leadership.as_reported_to(request.replica_id)
         return wire.snapshot_fetched(answer, leads, listener, version)
 
     def _fill_piece(self, answer: PartitionSnapshot, id: SnapshotId, position: int, max_bytes: int) -> ErrorCode:
@@ -272,7 +276,7 @@ class Answers:
         else:
             self._readers[key] = reader._replace(heard_ms=self._now_ms())
 
-    def still_read(self) -> set[SnapshotId]:
+    def snapshots_in_use(self) -> set[SnapshotId]:
         """The snapshots that replicas are catching up from. They and the log after them must be kept."""
         least_ms = self._now_ms() - READER_MS
         self._readers = {key: each for key, each in self._readers.items() if each.heard_ms > least_ms}
@@ -290,10 +294,10 @@ class Answers:
         if any(each.deadline_ms <= now_ms for each in self.waiting):
             self._wake(lambda each, _answer: each.deadline_ms <= now_ms)
 
-    def news(self) -> None:
+    def complete_delayed_fetches(self) -> None:
         """Complete delayed fetches after a write, a commit or a loss of leadership."""
         if self.waiting:
-            self._wake(lambda each, answer: self._says_something(each.request, answer))
+            self._wake(lambda each, answer: self._is_worth_sending(each.request, answer))
 
     def _wake(self, is_ready: Callable[[_Waiting, FetchResponse], bool]) -> None:
         for each in list(self.waiting):

@@ -57,14 +57,14 @@ class QuorumDriver(QuorumReplica):
         nodes: KnownNodes | None = None,
     ):
         super().__init__(metadata_log, directory, host, me, config, nodes)
-        self._answers = Answers(self)
+        self._request_handler = Answers(self)
         self._fetcher = Fetcher(self)
         self.membership = Membership(self)
         self._machine: StateMachine | None = None
-        self._told = Leadership(-1, -1)  # the leadership last reported to the state machine
+        self._reported_leadership = Leadership(-1, -1)  # the leadership last reported to the state machine
         self._applied = 0  # the state machine has everything below
         self._replaying = False
-        self._alarm_ms = NEVER_MS
+        self._timer_due_ms = NEVER_MS
 
     # --- state -------------------------------------------------------------------------------------------------------
 
@@ -77,7 +77,7 @@ class QuorumDriver(QuorumReplica):
         """
         self._machine = machine
         self._load_self_formatted()
-        size = self._look_through()
+        size = self._scan_storage()
         self.committed.load()
         self._check_voters()
         election = self._stored_election()
@@ -89,7 +89,7 @@ class QuorumDriver(QuorumReplica):
         if self.voters.is_alone(self.me):
             machine.replay(self._stored_log())
             self._applied = self.log.end_offset
-            self._snapshots_taken.replayed(size)
+            self._snapshot_generator.replayed(size)
 
     def recover(self) -> Iterator[Entry]:
         """Everything stored, in order: the newest snapshot, then the log after it.
@@ -104,13 +104,13 @@ class QuorumDriver(QuorumReplica):
     def start(self) -> None:
         """Join the quorum; the only voter is leader when this returns. Raises StorageError if it cannot vote."""
         self.log.listener = self
-        self._count_voters()
+        self._sync_voters()
         self.raft.start(self._now_ms())
         try:
-            self._carry_out(self.raft.take())
+            self._execute(self.raft.take())
         except OSError as error:
             raise StorageError(f"{self._directory} cannot be written: {error}") from error
-        self.settle()
+        self.process_ready()
 
     # --- appending ---------------------------------------------------------------------------------------------------
 
@@ -136,7 +136,7 @@ class QuorumDriver(QuorumReplica):
     @property
     def snapshot_due(self) -> bool:
         """Whether enough was appended since the last snapshot, and none is being written."""
-        return self._snapshots_taken.due
+        return self._snapshot_generator.due
 
     def take_snapshot(self, id: SnapshotId, values: Iterator[bytes], timestamp_ms: int) -> None:
         """Write a snapshot of committed state, one batch per loop iteration, then delete the log before it.
@@ -145,14 +145,14 @@ class QuorumDriver(QuorumReplica):
         """
         if id.offset > self.high_watermark:
             raise InvariantBroken(f"a snapshot at {id.offset} is beyond what is committed, {self.high_watermark}")
-        self._snapshots_taken.take(id, self.history.at(id.offset), values, timestamp_ms)
+        self._snapshot_generator.take(id, self.history.at(id.offset), values, timestamp_ms)
 
     def _snapshot_taken(self, id: SnapshotId) -> None:
         if self.snapshot is not None and self.snapshot.offset >= id.offset:
             self.snapshots.forget_before(self.snapshot)  # a newer one came from the leader meanwhile
             return
         self.snapshot = id
-        still_read = self._answers.still_read()
+        still_read = self._request_handler.snapshots_in_use()
         self.oldest = min(id, *still_read) if still_read else id
         self.snapshots.forget_before(id, still_read)
         self.log.advance_start_offset(self.oldest.offset)
@@ -169,7 +169,7 @@ class QuorumDriver(QuorumReplica):
         self._prepare_log()
         self.snapshot = self.oldest = id
         self.snapshots.forget_before(id)
-        self._snapshots_taken.appended_bytes = 0
+        self._snapshot_generator.appended_bytes = 0
         self.history = VoterHistory(self.history.at(0))
         self._note_snapshot(id, content)
         self._applied = id.offset
@@ -179,20 +179,20 @@ class QuorumDriver(QuorumReplica):
             except CorruptData as error:
                 self.host.fail(f"{self._directory}/{id.file} cannot be replayed: {error}")
                 return
-        self.raft.follow_watermark(id.offset)
-        self._count_voters()
+        self.raft.advance_high_watermark(id.offset)
+        self._sync_voters()
 
     # --- LogListener -------------------------------------------------------------------------------------------------
 
     def on_written(self) -> None:
         """Followers may fetch it before it is synced here."""
-        self._answers.news()
+        self._request_handler.complete_delayed_fetches()
 
     def on_synced(self) -> None:
         self.raft.synced(self.log.synced_offset)
         if self.raft.role is Role.FOLLOWER:
-            self.committed_by_leader(self._leader_watermark)
-        self.settle()
+            self.adopt_leader_watermark(self._leader_watermark)
+        self.process_ready()
 
     def on_start_moved(self) -> None:
         """Only this driver moves it, after a snapshot."""
@@ -203,13 +203,13 @@ class QuorumDriver(QuorumReplica):
         self._uncommitted.clear()
         self.truncated()
         self.membership.failed(self.log.end_offset)
-        self._fetcher.wait_for_disk()
+        self._fetcher.back_off_after_write_failure()
         if self._machine is not None and self._leading:
             self._machine.failed(self.high_watermark if self.log.offline else self.log.end_offset)
         progress = self.raft.progress
         if self.log.offline or (progress is not None and self.log.end_offset <= progress.epoch_start):
             self._cannot_lead()
-        self.settle()
+        self.process_ready()
 
     def _cannot_lead(self) -> None:
         """The batch that opens this epoch could not be written; another voter may be able to lead."""
@@ -220,23 +220,23 @@ class QuorumDriver(QuorumReplica):
 
     # --- the Raft state machine's output -----------------------------------------------------------------------------
 
-    def settle(self) -> None:
-        if self.forgetful:
+    def process_ready(self) -> None:
+        if self.halted:
             return
         try:
-            self._carry_out(self.raft.take())
+            self._execute(self.raft.take())
         except OSError as error:
-            self.forgetful = True
+            self.halted = True
             self._leading = False  # an append would have an epoch that this node may never have been in
             self.host.fail(f"{self._directory} cannot be written: {error}")
             return
         except StorageError as error:
             log.error("%s", error)
             self._cannot_lead()
-        self._fetcher.go_on()
-        self._set_alarm()
+        self._fetcher.poll()
+        self._set_timer()
 
-    def _carry_out(self, ready: Ready) -> None:
+    def _execute(self, ready: Ready) -> None:
         """In the order that `moldau.core.quorum.raft` requires."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
@@ -245,7 +245,7 @@ class QuorumDriver(QuorumReplica):
             self._roles_changed()
         if ready.opening is not None:
             self._open_epoch(ready.opening)
-            self._take_office()
+            self._activate_state_machine()
         if ready.high_watermark is not None:
             self._commit(ready.high_watermark)
         for sending in ready.sending:
@@ -253,15 +253,15 @@ class QuorumDriver(QuorumReplica):
 
     def _roles_changed(self) -> None:
         raft = self.raft
-        self._count_voters()
+        self._sync_voters()
         if raft.role is not Role.LEADER:
             self._leading = False
             told = Leadership(raft.epoch, raft.leader_id if raft.role is Role.FOLLOWER else -1)
-            if told != self._told and self._machine is not None:
-                self._told = told
+            if told != self._reported_leadership and self._machine is not None:
+                self._reported_leadership = told
                 self._machine.follow(told.epoch, told.leader_id)
         self.membership.role_changed()
-        self._answers.news()
+        self._request_handler.complete_delayed_fetches()
         self._fetcher.role_changed()
 
     def _commit(self, high_watermark: int) -> None:
@@ -272,12 +272,12 @@ class QuorumDriver(QuorumReplica):
             if self._machine is not None:
                 self._machine.committed(high_watermark)
         else:
-            self._count_voters()
+            self._sync_voters()
             if not self._replaying:
                 self._replay()
         if self.raft.role is Role.LEADER:
             self.membership.committed()
-        self._answers.news()
+        self._request_handler.complete_delayed_fetches()
 
     def _replay(self) -> None:
         """Replay what was committed while this node did not lead, one slice per loop iteration."""
@@ -296,7 +296,7 @@ class QuorumDriver(QuorumReplica):
             self._replaying = True
             self.host.defer(self._replay)
         else:
-            self._take_office()
+            self._activate_state_machine()
 
     def _next_committed(self) -> list[Entry]:
         entries: list[Entry] = []
@@ -308,7 +308,7 @@ class QuorumDriver(QuorumReplica):
                 break
         return entries
 
-    def _take_office(self) -> None:
+    def _activate_state_machine(self) -> None:
         """Let the state machine lead once it has replayed everything that earlier leaders committed.
 
         For the only voter that is all it has stored. Others know it once the first batch of their epoch is committed.
@@ -319,7 +319,7 @@ class QuorumDriver(QuorumReplica):
         alone = self.voters.is_alone(self.me) and self._applied >= progress.epoch_start
         if alone or (progress.high_watermark is not None and self._applied >= progress.high_watermark):
             self._leading = True
-            self._told = Leadership(self.epoch, self.me.id)
+            self._reported_leadership = Leadership(self.epoch, self.me.id)
             self._machine.lead(self.epoch)
 
     def _time_commits(self, high_watermark: int) -> None:
@@ -364,18 +364,18 @@ class QuorumDriver(QuorumReplica):
         """The response to another replica's request, or a `Pending`."""
         listener = listener or self.nodes.listener
         change = self.membership.kinds.get(type(request))
-        return self._answers.answer(request, version, listener) if change is None else change(request, listener)
+        return self._request_handler.answer(request, version, listener) if change is None else change(request, listener)
 
     def _send(self, sending: Sending) -> None:
         address = self.address_of(sending.to.endpoints)
         links = self.host.links
         if links is None or address is None:
-            self.raft.unanswered(sending, self._now_ms())
+            self.raft.on_request_failed(sending, self._now_ms())
             return
         request = wire.question(sending, self.nodes.cluster_id, self.me, self.log_end(), self.nodes.endpoints)
-        links.send(address, request, partial(self._answered, sending), self.config.request_timeout_ms, "votes")
+        links.send(address, request, partial(self._on_response, sending), self.config.request_timeout_ms, "votes")
 
-    def _answered(self, sending: Sending, answer: Any) -> None:
+    def _on_response(self, sending: Sending, answer: Any) -> None:
         now_ms = self._now_ms()
         raft = self.raft
         leads = None
@@ -385,38 +385,43 @@ class QuorumDriver(QuorumReplica):
             unknown = answer is LinkFailure.UNSUPPORTED or (
                 not isinstance(answer, LinkFailure) and answer.error_code == ErrorCode.UNSUPPORTED_VERSION
             )
-            raft.unanswered(sending, now_ms, knows=not unknown)
+            raft.on_request_failed(sending, now_ms, knows=not unknown)
         else:
-            raft.learn(*leads, now_ms)
+            raft.observe_leader(*leads, now_ms)
             partition = wire.partition_of(answer)
             if partition.error_code in (ErrorCode.UNKNOWN_LEADER_EPOCH, ErrorCode.BROKER_NOT_AVAILABLE):
-                raft.unanswered(sending, now_ms)
+                raft.on_request_failed(sending, now_ms)
             elif hasattr(partition, "vote_granted"):
-                raft.voted(sending, now_ms, granted=partition.vote_granted and not partition.error_code)
+                raft.on_vote_response(sending, now_ms, granted=partition.vote_granted and not partition.error_code)
             else:
-                raft.acknowledged(sending, now_ms)
-        self.settle()
+                raft.on_epoch_response(sending, now_ms)
+        self.process_ready()
 
     # --- time --------------------------------------------------------------------------------------------------------
 
-    def _set_alarm(self) -> None:
+    def _set_timer(self) -> None:
         raft = self.raft
-        if raft.alone and raft.progress is not None and not self._answers.waiting and not self.membership.changing:
+        if (
+            raft.alone
+            and raft.progress is not None
+            and not self._request_handler.waiting
+            and not self.membership.changing
+        ):
             return  # a single-node quorum needs no timer
-        due_ms = min(self.raft.deadline_ms, self._answers.deadline_ms, self.membership.deadline_ms)
-        if due_ms < self._alarm_ms:
-            self._alarm_ms = due_ms
-            self.host.after(max(due_ms - self._now_ms(), 0), partial(self._ring, due_ms))
+        due_ms = min(self.raft.deadline_ms, self._request_handler.deadline_ms, self.membership.deadline_ms)
+        if due_ms < self._timer_due_ms:
+            self._timer_due_ms = due_ms
+            self.host.after(max(due_ms - self._now_ms(), 0), partial(self._on_timer, due_ms))
 
-    def _ring(self, due_ms: int) -> None:
-        if self._alarm_ms != due_ms or self.retired:
+    def _on_timer(self, due_ms: int) -> None:
+        if self._timer_due_ms != due_ms or self.retired:
             return  # an earlier timer replaced this one
-        self._alarm_ms = NEVER_MS
+        self._timer_due_ms = NEVER_MS
         now_ms = self._now_ms()
         self.raft.tick(now_ms)
-        self._answers.tick(now_ms)
+        self._request_handler.tick(now_ms)
         self.membership.tick(now_ms)
-        self.settle()
+        self.process_ready()
 
     # --- loading -----------------------------------------------------------------------------------------------------
 
@@ -430,7 +435,7 @@ class QuorumDriver(QuorumReplica):
         if claimed_by:
             raise StorageError(self_formatted.claimed_message(self._directory, self.me.id, claimed_by))
 
-    def _look_through(self) -> int:
+    def _scan_storage(self) -> int:
         """Scan the snapshot and log for voter sets and sizes. Returns the size of the newest snapshot."""
         self.snapshot = newest = self.snapshots.newest()
         self.oldest = min((id for id in self.snapshots.ids() if id.offset >= self.log.start_offset), default=newest)
@@ -440,14 +445,14 @@ class QuorumDriver(QuorumReplica):
                 content = self.snapshots.read(newest)
                 size = len(content)
                 self._note_snapshot(newest, content)
-                if self._is_behind(newest) and not self.voters.is_alone(self.me) and self.host.renew:
+                if self._is_superseded_by(newest) and not self.voters.is_alone(self.me) and self.host.renew:
                     self.log = self.host.renew(newest.offset)  # a crash interrupted installing this snapshot
                     self.oldest = newest
                     self._prepare_log()
             offset = newest.offset if newest is not None else 0
-            self._check_reach(offset)
+            self._check_no_gap(offset)
             for batch in self.log.batches(offset, self.log.end_offset):
-                self._snapshots_taken.appended_bytes += len(batch)
+                self._snapshot_generator.appended_bytes += len(batch)
                 self.committed.scan(batch)
                 if RecordBatch(batch).is_control:
                     for entry in read_entries(batch):
@@ -456,7 +461,7 @@ class QuorumDriver(QuorumReplica):
             raise StorageError(f"{self._directory}: {error}") from error
         return size
 
-    def _is_behind(self, id: SnapshotId) -> bool:
+    def _is_superseded_by(self, id: SnapshotId) -> bool:
         """Whether the snapshot supersedes the log: the log ends before it, or has only older epochs."""
         own = self.log
         return own.end_offset < id.offset or (own.start_offset < own.end_offset and own.leader_epochs.latest < id.epoch)
@@ -476,7 +481,7 @@ class QuorumDriver(QuorumReplica):
     def _stored_log(self) -> Iterator[Entry]:
         offset = self.snapshot.offset if self.snapshot is not None else 0
         try:
-            self._check_reach(offset)
+            self._check_no_gap(offset)
             for batch in self.log.batches(offset, self.log.end_offset):
                 yield from read_entries(batch)
         except (CorruptData, OSError) as error:
@@ -491,7 +496,7 @@ class QuorumDriver(QuorumReplica):
         except (CorruptData, OSError) as error:
             raise StorageError(f"{self._directory}: {error}") from error
 
-    def _check_reach(self, offset: int) -> None:
+    def _check_no_gap(self, offset: int) -> None:
         """The log must continue from the snapshot without a gap."""
         if self.log.start_offset > offset:
             raise CorruptData(f"the log starts at {self.log.start_offset}, but the newest snapshot ends at {offset}")

@@ -73,13 +73,13 @@ class Fetcher:
         self._verified = False
         self._anchor = None
 
-    def wait_for_disk(self) -> None:
+    def back_off_after_write_failure(self) -> None:
         """Back off after a failed write: the disk may be full, and the leader would resend at once."""
         if not self._busy:
             self._busy = True
             self._quorum.host.after(self._quorum.config.fetch_timeout_ms // 2, partial(self._try_again, self._round))
 
-    def go_on(self) -> None:
+    def poll(self) -> None:
         """Send the next request, if one is due."""
         quorum = self._quorum
         links = quorum.host.links
@@ -92,7 +92,7 @@ class Fetcher:
             return
         self._busy = True
         request, timeout_ms = self._request(), quorum.config.request_timeout_ms + MAX_WAIT_MS
-        links.send(address, request, partial(self._answered, self._round, address), timeout_ms, "metadata")
+        links.send(address, request, partial(self._on_response, self._round, address), timeout_ms, "metadata")
 
     def _address(self) -> Address | None:
         """The leader's address; if it is unknown or failing, the other voters and bootstrap servers in turn."""
@@ -119,7 +119,7 @@ class Fetcher:
         now_ms = quorum.host.clock.monotonic_ms()
         if quorum.raft.role is Role.FOLLOWER and quorum.nodes.endpoints and now_ms >= self._update_due_ms:
             self._update_due_ms = now_ms + config.fetch_timeout_ms
-            news = self._news(Voter(quorum.me, quorum.nodes.endpoints))
+            news = self._voter_request(Voter(quorum.me, quorum.nodes.endpoints))
             if news is not None:
                 return news
         return wire.fetching(
@@ -140,7 +140,7 @@ class Fetcher:
             log.error("the metadata log cannot be read: %s", error)
             return None
 
-    def _news(self, mine: Voter) -> Any | None:
+    def _voter_request(self, mine: Voter) -> Any | None:
         """The UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, if any."""
         quorum = self._quorum
         voters, name = quorum.voters, quorum.nodes.cluster_id
@@ -159,25 +159,25 @@ class Fetcher:
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
 
-    def _answered(self, round: int, address: Address, answer: Any) -> None:
+    def _on_response(self, round: int, address: Address, answer: Any) -> None:
         if round != self._round:
             return
         quorum = self._quorum
         now_ms = quorum.host.clock.monotonic_ms()
         if isinstance(answer, LinkFailure) or not self._take(answer, address, now_ms):
             if answer is LinkFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
-                quorum.raft.leader_gone(now_ms)
+                quorum.raft.on_leader_exited(now_ms)
             self._failures += 1
             quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
         elif round == self._round:
             self._failures = 0
             self._busy = self._snapshot is not None and self._snapshot.is_whole  # it is being written
-        quorum.settle()
+        quorum.process_ready()
 
     def _try_again(self, round: int) -> None:
         if round == self._round:
             self._busy = False
-            self.go_on()
+            self.poll()
 
     def _take(self, answer: Any, address: Address, now_ms: int) -> bool:
         """Process a response; False means back off."""
@@ -198,7 +198,7 @@ class Fetcher:
                 code = ErrorCode(answer.error_code)
                 log.warning("%s:%d rejects metadata fetches: %s", address.host, address.port, code.name)
             return False
-        if not raft.learn(*leads, now_ms):
+        if not raft.observe_leader(*leads, now_ms):
             if quorum.committed.offset:  # only voters that forgot an epoch can give it a second leader
                 quorum.halt_diverged(leads.leader_id)
             return False
@@ -237,7 +237,7 @@ class Fetcher:
         quorum = self._quorum
         diverging, snapshot = partition.diverging_epoch, partition.snapshot_id
         if diverging.epoch >= 0:
-            self._cut(diverging.epoch, diverging.end_offset)
+            self._truncate(diverging.epoch, diverging.end_offset)
         elif snapshot.epoch >= 0 and snapshot.end_offset >= 0:
             if snapshot.end_offset < quorum.committed.offset:
                 quorum.halt_diverged(quorum.leader_id)
@@ -245,10 +245,10 @@ class Fetcher:
                 self._snapshot = _Snapshot(SnapshotId(snapshot.end_offset, snapshot.epoch))
         else:
             if partition.records:
-                quorum.take_over(bytes(partition.records))
-            quorum.committed_by_leader(partition.high_watermark)
+                quorum.append_fetched(bytes(partition.records))
+            quorum.adopt_leader_watermark(partition.high_watermark)
 
-    def _cut(self, epoch: int, end_offset: int) -> None:
+    def _truncate(self, epoch: int, end_offset: int) -> None:
         """Truncate to where this log diverges from the leader's, in which `epoch` ends at `end_offset`."""
         quorum = self._quorum
         own = quorum.log
@@ -298,5 +298,5 @@ class Fetcher:
             self._quorum.install_snapshot(id, content)
         except (CorruptData, OSError) as problem:
             log.error("the leader's snapshot %s cannot be installed: %s", id.file, problem)
-            self.wait_for_disk()
-        self._quorum.settle()
+            self.back_off_after_write_failure()
+        self._quorum.process_ready()

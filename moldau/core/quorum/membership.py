@@ -128,7 +128,7 @@ class Membership:
 
     def _update(self, request: UpdateRaftVoterRequest, listener: str) -> UpdateRaftVoterResponse:
         quorum = self._quorum
-        code = quorum.leads(request.current_leader_epoch)
+        code = quorum.leader_error(request.current_leader_epoch)
         if self._is_foreign(request.cluster_id):
             code = ErrorCode.INCONSISTENT_CLUSTER_ID
         feature = request.kraft_version_feature
@@ -138,9 +138,9 @@ class Membership:
         if code == ErrorCode.NONE:
             code = self._take_update(voter)
         if code == ErrorCode.NONE:
-            quorum.raft.replica_heard(key, quorum.host.clock.monotonic_ms())
-            quorum.settle()
-        return wire.updated(code, quorum.leadership.as_told_to(key.id), listener)
+            quorum.raft.on_replica_contact(key, quorum.host.clock.monotonic_ms())
+            quorum.process_ready()
+        return wire.updated(code, quorum.leadership.as_reported_to(key.id), listener)
 
     def _take_update(self, voter: Voter) -> ErrorCode:
         quorum = self._quorum

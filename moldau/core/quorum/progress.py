@@ -88,12 +88,12 @@ class Progress:
             self._quorum_heard.clear()
             self.quorum_heard_ms = now_ms
 
-    def agree(self, voters: VoterSet) -> bool:
+    def update_high_watermark(self, voters: VoterSet) -> bool:
         """Recompute the high watermark; True if it moved."""
         ends = {voter.key.id: self.voter(voter.key).end_offset for voter in voters.voters}
-        return self._commit(voters.agreed_offset(ends))
+        return self._commit(voters.majority_offset(ends))
 
-    def agree_alone(self) -> bool:
+    def update_high_watermark_alone(self) -> bool:
         """The same for the only voter."""
         return self._commit(self.me.end_offset)
 
@@ -103,7 +103,7 @@ class Progress:
         self.high_watermark = agreed
         return True
 
-    def furthest(self, voters: VoterSet) -> list[ReplicaKey]:
+    def successors_by_log_end(self, voters: VoterSet) -> list[ReplicaKey]:
         """The other voters, those with the longest logs first."""
         others = [voter.key for voter in voters.voters if not voter.key.matches(self.me.key)]
         return sorted(others, key=lambda key: (-self.voter(key).end_offset, key))

@@ -114,10 +114,10 @@ class Raft:
         "first_wait_ms",
         "high_watermark",
         "leader_endpoints",
+        "may_be_candidate",
         "me",
         "progress",
         "role",
-        "stands",
         "voters",
         "votes",
     )
@@ -138,7 +138,7 @@ class Raft:
         self.alone = voters.is_alone(me)  # there is no other voter
         # Whether this replica may become a candidate. A voter whose removal is uncommitted may: its log may be the only
         # one with that record. Its own vote does not count then.
-        self.stands = self.votes
+        self.may_be_candidate = self.votes
         self.election = election
         self.role = Role.UNATTACHED
         self.high_watermark = 0
@@ -183,18 +183,18 @@ class Raft:
         election, end = self.election, self._log_end()
         if self.alone:
             self.election = election._replace(epoch=max(election.epoch, end.epoch))
-            self._stand(now_ms)
+            self._become_candidate(now_ms)
         elif election.epoch < end.epoch:
-            self._unattached(end.epoch, now_ms)
+            self._become_unattached(end.epoch, now_ms)
         elif election.leader_id == self.me.id:
             self._resign(now_ms)
         else:
             # A candidacy is not resumed: the votes were for a log whose tail may be lost.
             leader = self.voters.find(election.leader_id)
             if leader is not None and leader.endpoints:
-                self._follow(election.epoch, leader.key.id, leader.endpoints, now_ms)
+                self._become_follower(election.epoch, leader.key.id, leader.endpoints, now_ms)
             else:
-                self._restart_clock(now_ms)
+                self._reset_election_timer(now_ms)
 
     @property
     def deadline_ms(self) -> int:
@@ -202,7 +202,7 @@ class Raft:
         if self.role is Role.LEADER:
             return NEVER_MS if self.alone else min(self._quorum_lost_ms, self._next_retry_ms)
         if self.role is Role.FOLLOWER or self.role is Role.UNATTACHED:
-            return self._deadline_ms if self.stands else NEVER_MS
+            return self._deadline_ms if self.may_be_candidate else NEVER_MS
         return min(self._deadline_ms, self._next_retry_ms)
 
     @property
@@ -222,20 +222,20 @@ class Raft:
                 log.warning("a majority of the voters does not follow: resigning from epoch %d", self.epoch)
                 self.resign(now_ms)
         elif now_ms >= self._deadline_ms:
-            self._time_is_up(now_ms)
+            self._on_timeout(now_ms)
         self._send_again(now_ms)
 
-    def _time_is_up(self, now_ms: int) -> None:
+    def _on_timeout(self, now_ms: int) -> None:
         if self.role is Role.RESIGNED:
-            self._unattached(self.epoch + 1, now_ms)
-        elif not self.stands:
+            self._become_unattached(self.epoch + 1, now_ms)
+        elif not self.may_be_candidate:
             self._deadline_ms = NEVER_MS
         elif self.role is Role.PROSPECTIVE:
             self._lose_pre_vote(now_ms)
         elif self._leader_left and not self._needs_all_voters:
-            self._stand(now_ms)
+            self._become_candidate(now_ms)
         else:
-            self._prospect(now_ms)
+            self._become_prospective(now_ms)
 
     def _send_again(self, now_ms: int) -> None:
         due = [id for id, retry_ms in self._retry_ms.items() if retry_ms <= now_ms]
@@ -245,7 +245,7 @@ class Raft:
             if voter is not None:
                 self._send(voter)
 
-    def _restart_clock(self, now_ms: int) -> None:
+    def _reset_election_timer(self, now_ms: int) -> None:
         """Start a randomized election timeout, so that two candidates rarely run at once."""
         timeout_ms = self._timing.election_timeout_ms
         self._deadline_ms = now_ms + timeout_ms + self._random(max(timeout_ms, 1))
@@ -263,16 +263,16 @@ class Raft:
         self._asked.clear()
         self._retry_ms.clear()
 
-    def _unattached(self, epoch: int, now_ms: int) -> None:
+    def _become_unattached(self, epoch: int, now_ms: int) -> None:
         """No leader is known in this epoch."""
         keeps_time = self.role in (Role.UNATTACHED, Role.CANDIDATE, Role.RESIGNED) and self._deadline_ms < NEVER_MS
         self._enter(Role.UNATTACHED, self.election if epoch == self.epoch else ElectionState(epoch))
         self.leader_endpoints = ()
         self._leader_left = False
         if not keeps_time or self._deadline_ms <= now_ms:
-            self._restart_clock(now_ms)
+            self._reset_election_timer(now_ms)
 
-    def _follow(self, epoch: int, leader_id: int, endpoints: tuple[VoterEndpoint, ...], now_ms: int) -> None:
+    def _become_follower(self, epoch: int, leader_id: int, endpoints: tuple[VoterEndpoint, ...], now_ms: int) -> None:
         if epoch == self.epoch:
             election = self.election._replace(leader_id=leader_id)  # keep this epoch's vote
         else:
@@ -284,44 +284,44 @@ class Raft:
         self._losses = 0
         self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
-    def _prospect(self, now_ms: int) -> None:
+    def _become_prospective(self, now_ms: int) -> None:
         """Start a pre-vote: an election that cannot be won would only disrupt the quorum."""
         if self.alone:
-            self._stand(now_ms)
+            self._become_candidate(now_ms)
             return
         self._enter(Role.PROSPECTIVE, self.election)
-        self._restart_clock(now_ms)
-        self._ask_voters(now_ms)
+        self._reset_election_timer(now_ms)
+        self._request_votes(now_ms)
 
     def _lose_pre_vote(self, now_ms: int) -> None:
         """Follow the known leader again, if any: other voters still reach it."""
         if self.leader_id not in (NOBODY, self.me.id) and self.leader_endpoints:
-            self._follow(self.epoch, self.leader_id, self.leader_endpoints, now_ms)
+            self._become_follower(self.epoch, self.leader_id, self.leader_endpoints, now_ms)
         else:
             self._enter(Role.UNATTACHED, self.election)
-            self._restart_clock(now_ms)
+            self._reset_election_timer(now_ms)
 
-    def _stand(self, now_ms: int) -> None:
+    def _become_candidate(self, now_ms: int) -> None:
         """Become a candidate in a new epoch."""
         if self.alone:
             self.election = ElectionState(self.epoch + 1)
             self._granted = {self.me.id}
-            self._lead(now_ms)
+            self._become_leader(now_ms)
             return
         self._leader_left = False
         self.leader_endpoints = ()
         candidate = ElectionState(self.epoch + 1, voted_id=self.me.id, voted_directory_id=self.me.directory_id)
         self._enter(Role.CANDIDATE, candidate)
-        self._ask_voters(now_ms)
+        self._request_votes(now_ms)
 
-    def _ask_voters(self, now_ms: int) -> None:
+    def _request_votes(self, now_ms: int) -> None:
         self._granted, self._rejected = {self.me.id}, set()  # it counts only if this replica votes
         if self.role is Role.CANDIDATE:
-            self._restart_clock(now_ms)
+            self._reset_election_timer(now_ms)
         for voter in self.voters.voters:
             self._send(voter)
 
-    def _lead(self, now_ms: int) -> None:
+    def _become_leader(self, now_ms: int) -> None:
         granted = tuple(sorted(self._granted))
         self._enter(Role.LEADER, ElectionState(self.epoch, self.me.id))
         self._ready.election = self.election
@@ -335,12 +335,12 @@ class Raft:
     def resign(self, now_ms: int) -> None:
         """Step down, and ask the others to elect a successor, preferring the longest log."""
         if self.role is Role.LEADER and self.progress is not None and not self.alone:
-            self._successors = tuple(self.progress.furthest(self.voters))
+            self._successors = tuple(self.progress.successors_by_log_end(self.voters))
             self._resign(now_ms)
 
     def _resign(self, now_ms: int) -> None:
         self._enter(Role.RESIGNED, self.election)
-        self._restart_clock(now_ms)
+        self._reset_election_timer(now_ms)
         for voter in self.voters.voters:
             self._send(voter)
 
@@ -362,28 +362,28 @@ class Raft:
         self._asked.add(id)
         self._ready.sending.append(Sending(ask, voter, self.epoch, self._successors if ask is Ask.END_EPOCH else ()))
 
-    def unanswered(self, sent: Sending, now_ms: int, *, knows: bool = True) -> None:
+    def on_request_failed(self, sent: Sending, now_ms: int, *, knows: bool = True) -> None:
         """A request failed or got no usable response. `knows` is False if the voter does not support its version."""
-        if not self._concerns(sent):
+        if not self._is_current(sent):
             return
         self._asked.discard(sent.to.key.id)
         if not knows and sent.ask is Ask.PRE_VOTE:
-            self._stand(now_ms)  # Kafka before 4.0 has no pre-vote
+            self._become_candidate(now_ms)  # Kafka before 4.0 has no pre-vote
         else:
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.retry_backoff_ms
 
-    def voted(self, sent: Sending, now_ms: int, *, granted: bool) -> None:
+    def on_vote_response(self, sent: Sending, now_ms: int, *, granted: bool) -> None:
         """Count a vote. Call `observe_leader` with the response's epoch and leader first."""
-        if not self._concerns(sent) or self.role not in (Role.PROSPECTIVE, Role.CANDIDATE):
+        if not self._is_current(sent) or self.role not in (Role.PROSPECTIVE, Role.CANDIDATE):
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
         if not granted:
             self._first_wait_ends_ms = NEVER_MS  # that voter may have the metadata: it is the one to be elected
-        if self.voters.agrees(self._granted):
+        if self.voters.is_majority(self._granted):
             if self.role is Role.CANDIDATE:
-                self._lead(now_ms)
+                self._become_leader(now_ms)
             elif not self._waits_for_voters(now_ms):
-                self._stand(now_ms)
+                self._become_candidate(now_ms)
         elif len(self._rejected & set(self.voters.ids)) > len(self.voters.voters) - self.voters.majority:
             if self.role is Role.CANDIDATE:
                 self._back_off(now_ms)
@@ -419,14 +419,14 @@ class Raft:
         self._losses += 1
         self._deadline_ms = min(self._deadline_ms, now_ms + BACKOFF_MIN_MS + self._random(most_ms))
 
-    def acknowledged(self, sent: Sending, now_ms: int) -> None:
+    def on_epoch_response(self, sent: Sending, now_ms: int) -> None:
         """A voter acknowledged BeginQuorumEpoch or EndQuorumEpoch."""
-        if self._concerns(sent) and self.role is Role.LEADER:
+        if self._is_current(sent) and self.role is Role.LEADER:
             # BeginQuorumEpoch is repeated unless the voter fetches.
             self._asked.discard(sent.to.key.id)
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
-    def _concerns(self, sent: Sending) -> bool:
+    def _is_current(self, sent: Sending) -> bool:
         expected = {
             Role.PROSPECTIVE: Ask.PRE_VOTE,
             Role.CANDIDATE: Ask.VOTE,
@@ -437,21 +437,21 @@ class Raft:
 
     # --- messages from other replicas --------------------------------------------------------------------------------
 
-    def learn(self, epoch: int, leader_id: int, endpoints: Sequence[VoterEndpoint], now_ms: int) -> bool:
+    def observe_leader(self, epoch: int, leader_id: int, endpoints: Sequence[VoterEndpoint], now_ms: int) -> bool:
         """Adopt the epoch and leader (or -1) that another replica reports. False if the epoch has a second leader."""
         if epoch < self.epoch:
             return True
         if leader_id == self.me.id and (epoch > self.epoch or self.role not in (Role.LEADER, Role.RESIGNED)):
             if epoch > self.epoch:  # this directory has forgotten that it led
-                self._unattached(epoch, now_ms)
+                self._become_unattached(epoch, now_ms)
             return True
         voter = self.voters.find(leader_id)
         where = tuple(endpoints) or (voter.endpoints if voter is not None else ())
         if epoch > self.epoch:
             if leader_id >= 0 and where:
-                self._follow(epoch, leader_id, where, now_ms)
+                self._become_follower(epoch, leader_id, where, now_ms)
             else:
-                self._unattached(epoch, now_ms)
+                self._become_unattached(epoch, now_ms)
         elif leader_id >= 0:
             if self.leader_id not in (NOBODY, leader_id):
                 log.error("node %d claims to lead epoch %d, which node %d leads", leader_id, epoch, self.leader_id)
@@ -461,16 +461,16 @@ class Raft:
                 if len(where) > len(self.leader_endpoints):
                     self.leader_endpoints = where
             elif leader_id != self.me.id and where and knows_nobody:
-                self._follow(epoch, leader_id, where, now_ms)
+                self._become_follower(epoch, leader_id, where, now_ms)
         return True
 
     def vote(self, candidate: ReplicaKey, epoch: int, end: LogEnd, now_ms: int, *, pre_vote: bool) -> bool:
         """Whether to grant a vote or pre-vote. `epoch` must not be below the current one."""
         if epoch > self.epoch:
-            self._unattached(epoch, now_ms)
+            self._become_unattached(epoch, now_ms)
         up_to_date = end >= self._log_end()
         if pre_vote:
-            return up_to_date and not self._hears_leader(now_ms)
+            return up_to_date and not self._leader_is_alive(now_ms)
         if self.role not in (Role.UNATTACHED, Role.PROSPECTIVE):
             return False
         if self.election.voted_id != NOBODY:
@@ -479,16 +479,16 @@ class Raft:
             return False
         voted = self.election._replace(voted_id=candidate.id, voted_directory_id=candidate.directory_id)
         self.election = self._ready.election = voted
-        self._restart_clock(now_ms)  # give the candidate time to win
+        self._reset_election_timer(now_ms)  # give the candidate time to win
         return True
 
-    def _hears_leader(self, now_ms: int) -> bool:
+    def _leader_is_alive(self, now_ms: int) -> bool:
         """Whether the leader is alive, so that an election would only disrupt. It responds to fetches in 500 ms."""
         if self.role is Role.FOLLOWER:
             return self._heard_ms != NEVER and now_ms - self._heard_ms < self._timing.fetch_timeout_ms // 2
         return self.role is Role.LEADER
 
-    def ended(self, leader_id: int, successors: Sequence[ReplicaKey], now_ms: int) -> None:
+    def on_end_epoch(self, leader_id: int, successors: Sequence[ReplicaKey], now_ms: int) -> None:
         """The leader resigned: start an election, the sooner the earlier this replica is in `successors`."""
         if self.role is not Role.FOLLOWER or self.leader_id != leader_id:
             return
@@ -508,13 +508,13 @@ class Raft:
             self._leader_left = False
             self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
-    def leader_gone(self, now_ms: int) -> None:
+    def on_leader_exited(self, now_ms: int) -> None:
         """The leader's address refuses connections, so its process has exited.
 
         The other voters see that too, so no pre-vote is needed. They become candidates in turn, to avoid a split vote.
         A replica that never reached this leader ignores it: its own configuration may be wrong.
         """
-        if self.role is not Role.FOLLOWER or self._heard_ms == NEVER or not self.stands:
+        if self.role is not Role.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return
         self._leader_left = True
         self._heard_ms = NEVER
@@ -522,20 +522,20 @@ class Raft:
         wait_ms = len(earlier) * SUCCESSION_MS + self._random(SUCCESSION_MS // 2)
         self._deadline_ms = min(self._deadline_ms, now_ms + wait_ms)
 
-    def follow_watermark(self, offset: int) -> None:
+    def advance_high_watermark(self, offset: int) -> None:
         """The leader says that everything below `offset` is committed, and this log has it."""
         if offset > self.high_watermark:
             self.high_watermark = self._ready.high_watermark = offset
 
-    def count_voters(self, voters: VoterSet, now_ms: int, *, stands: bool) -> None:
+    def set_voters(self, voters: VoterSet, now_ms: int, *, stands: bool) -> None:
         """Switch to this voter set. A leader gives new voters time to fetch."""
         if voters != self.voters and self.progress is not None:
             self.progress.quorum_heard_ms = now_ms
             for id in set(voters.ids) - set(self.voters.ids):
                 self._retry_ms[id] = now_ms + self._timing.fetch_timeout_ms // 2
-        if stands and not self.stands and self._deadline_ms == NEVER_MS:
-            self._restart_clock(now_ms)  # a replica that could not be a candidate had no timer
-        self.voters, self.stands = voters, stands
+        if stands and not self.may_be_candidate and self._deadline_ms == NEVER_MS:
+            self._reset_election_timer(now_ms)  # a replica that could not be a candidate had no timer
+        self.voters, self.may_be_candidate = voters, stands
         self.votes, self.alone = voters.includes(self.me), voters.is_alone(self.me)
 
     # --- leading -----------------------------------------------------------------------------------------------------
@@ -550,10 +550,10 @@ class Raft:
         """A replica of this leader's log has everything below `offset`."""
         if self.progress is not None:
             self.progress.fetched(key, offset, self._log_end().offset, now_ms)
-            self.replica_heard(key, now_ms)
+            self.on_replica_contact(key, now_ms)
             self._agree(self.progress)
 
-    def replica_heard(self, key: ReplicaKey, now_ms: int) -> None:
+    def on_replica_contact(self, key: ReplicaKey, now_ms: int) -> None:
         """Record that a replica has contacted this leader."""
         if self.progress is not None:
             self.progress.heard(key, self.voters, now_ms)
@@ -561,6 +561,6 @@ class Raft:
                 self._retry_ms[key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
     def _agree(self, progress: Progress) -> None:
-        agreed = progress.agree_alone() if self.alone else progress.agree(self.voters)
+        agreed = progress.update_high_watermark_alone() if self.alone else progress.update_high_watermark(self.voters)
         if agreed and progress.high_watermark is not None:
-            self.follow_watermark(progress.high_watermark)
+            self.advance_high_watermark(progress.high_watermark)

@@ -72,14 +72,14 @@ class QuorumReplica(ABC):
         self.retired = False
         # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
         self.may_join: Callable[[], bool] = _always
-        self.forgetful = False  # halted, or a vote could not be written: it stops responding and exits
-        self._snapshots_taken = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
+        self.halted = False  # halted, or a vote could not be written: it stops responding and exits
+        self._snapshot_generator = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
         self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
         self.appended = Recent()  # entries
         self.commit_ms = Recent()  # time from append to commit
 
     @abstractmethod
-    def settle(self) -> None:
+    def process_ready(self) -> None:
         """Execute the Raft state machine's pending actions. If a vote cannot be stored, the node exits."""
 
     @abstractmethod
@@ -143,7 +143,7 @@ class QuorumReplica(ABC):
         """The latest voter set, committed or not."""
         return self.history.latest
 
-    def leads(self, epoch: int) -> ErrorCode:
+    def leader_error(self, epoch: int) -> ErrorCode:
         """The error for a request that takes this replica for the leader of `epoch`; NONE if it is."""
         if epoch < self.epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
@@ -173,7 +173,7 @@ class QuorumReplica(ABC):
             return outcome
         if not isinstance(outcome, int):
             raise InvariantBroken("the metadata log treated a batch as a producer's duplicate")
-        self._snapshots_taken.appended_bytes += len(batch)
+        self._snapshot_generator.appended_bytes += len(batch)
         now_ms = self._now_ms()
         self.appended.add(count, now_ms)
         self._uncommitted.append((self.log.end_offset, count, now_ms))
@@ -182,11 +182,11 @@ class QuorumReplica(ABC):
     def resign(self) -> None:
         """Let another voter lead, at once."""
         self.raft.resign(self._now_ms())
-        self.settle()
+        self.process_ready()
 
     # --- following ----------------------------------------------------------------------------------------------------
 
-    def take_over(self, records: bytes) -> None:
+    def append_fetched(self, records: bytes) -> None:
         """Append fetched batches. Raises CorruptData if they do not continue this log."""
         for view in read_batches(records, cut_tail=True):
             if view.next_offset <= self.log.end_offset:
@@ -198,27 +198,27 @@ class QuorumReplica(ABC):
             outcome = self.log.append(bytes(_OFFSET_BYTES) + batch[_OFFSET_BYTES:], view.epoch, internal=True)
             if not isinstance(outcome, int):
                 raise CorruptData(f"the metadata log rejects offset {view.base_offset}: {outcome}")
-            self._snapshots_taken.appended_bytes += len(batch)
+            self._snapshot_generator.appended_bytes += len(batch)
             for entry in entries:
                 self._note(entry)
 
-    def committed_by_leader(self, high_watermark: int) -> None:
+    def adopt_leader_watermark(self, high_watermark: int) -> None:
         """Adopt the leader's high watermark, as far as this log is synced."""
         self._leader_watermark = max(self._leader_watermark, high_watermark)
-        self.raft.follow_watermark(min(self._leader_watermark, self.log.synced_offset))
+        self.raft.advance_high_watermark(min(self._leader_watermark, self.log.synced_offset))
 
     def truncated(self) -> None:
         """Drop the voter sets that were in the truncated part of the log."""
         self.history.truncate_to(self.log.end_offset)
-        self._count_voters()
+        self._sync_voters()
 
-    def _count_voters(self) -> None:
+    def _sync_voters(self) -> None:
         stands = self.history.names(self.me, self.high_watermark)
-        self.raft.count_voters(self.voters, self._now_ms(), stands=stands)
+        self.raft.set_voters(self.voters, self._now_ms(), stands=stands)
 
     def _note(self, entry: Entry) -> None:
         if record_voters(self.history, entry, entry.last_offset):
-            self._count_voters()
+            self._sync_voters()
             log.info("the voters of the metadata quorum are %s", ", ".join(map(str, self.voters.ids)))
 
     # --- halting ------------------------------------------------------------------------------------------------------
@@ -242,8 +242,8 @@ class QuorumReplica(ABC):
         self._halt(self_formatted.claimed_message(self._directory, self.me.id, cluster_id))
 
     def _halt(self, why: str) -> None:
-        if not self.forgetful:
-            self.forgetful = self.retired = True
+        if not self.halted:
+            self.halted = self.retired = True
             self._leading = False
             self.host.fail(why)
 

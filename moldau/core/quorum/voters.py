@@ -67,11 +67,11 @@ class VoterSet(NamedTuple):
     def majority(self) -> int:
         return len(self.voters) // 2 + 1
 
-    def agrees(self, granted: Iterable[int]) -> bool:
+    def is_majority(self, granted: Iterable[int]) -> bool:
         """Whether these voters are a majority."""
         return len(set(granted) & set(self.ids)) >= self.majority
 
-    def agreed_offset(self, ends: Mapping[int, int]) -> int:
+    def majority_offset(self, ends: Mapping[int, int]) -> int:
         """The highest offset that a majority has reached, given each voter's; a voter without one is at 0."""
         reached = sorted((ends.get(id, 0) for id in self.ids), reverse=True)
         return reached[self.majority - 1]

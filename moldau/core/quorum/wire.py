@@ -44,7 +44,7 @@ class Leadership(NamedTuple):
         same = [endpoint for endpoint in self.endpoints if endpoint.name == listener]
         return next(((self.leader_id, each.host, each.port) for each in same or self.endpoints), None)
 
-    def as_told_to(self, asker: int, led: int = -1) -> Leadership:
+    def as_reported_to(self, asker: int, led: int = -1) -> Leadership:
         """The leadership to report to node `asker`. `led` is the epoch that the node itself claims to have led.
 
         A node is never named to itself as leader of another epoch: it may have lost its disk, or resigned. A leader is

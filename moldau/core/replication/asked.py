@@ -49,7 +49,7 @@ class AskedSession:
         if self._known.pop(key, False) is None:
             self._forgotten[key] = None
 
-    def fill_in(self, request: FetchRequest, ask: Callable[[Key], FetchPartition]) -> None:
+    def fill_request(self, request: FetchRequest, ask: Callable[[Key], FetchPartition]) -> None:
         """Write the session's id, epoch and changes into a request."""
         changed, self._changed = self._changed, {}
         self._known |= changed
@@ -68,12 +68,12 @@ class AskedSession:
     def answered(self, response: FetchResponse) -> None:
         """Note whether the leader continued the session, created one, or had no room for one."""
         if response.session_id == NO_SESSION:
-            self.begin_anew()
+            self.reset()
         elif self._epoch == FULL_EPOCH:
             self._epoch = next_epoch(FULL_EPOCH)
         self._id = response.session_id
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """The leader's state is unknown: make the next request a full one, which closes the old session."""
         self._changed = {**self._known, **self._changed}
         self._known.clear()

@@ -106,7 +106,7 @@ class ConditionalLog:
             return claims
         producer_id = header[PRODUCER_ID] if header[ATTRIBUTES] & TRANSACTIONAL else NO_PRODUCER
         if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
-            verdict = self.index.judge(claims, producer_id)
+            verdict = self.index.check_claims(claims, producer_id)
             if isinstance(verdict, Refusal):
                 return verdict
             if verdict is not None:
@@ -122,7 +122,7 @@ class ConditionalLog:
         """Update the index after failed writes and deleted records."""
         partition_log, index = self._log, self.index
         if partition_log.end_offset < self._end_offset:
-            index.take_back(partition_log.end_offset)
+            index.roll_back(partition_log.end_offset)
             self._end_offset = partition_log.end_offset
         index.settle(partition_log.written_offset)
         index.start_offset = partition_log.start_offset

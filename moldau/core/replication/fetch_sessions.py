@@ -105,8 +105,8 @@ class FetchSession:
         "id",
         "owner",
         "partitions",
-        "rings_ms",
         "size",
+        "timer_due_ms",
         "used_ms",
         "waiter",
         "weight",
@@ -122,7 +122,7 @@ class FetchSession:
         self.epoch = 1  # expected in the next request
         self.created_ms = self.used_ms = now_ms
         self.evictable = False
-        self.rings_ms = 0  # when its timer fires; 0 if there is none
+        self.timer_due_ms = 0  # when its timer fires; 0 if there is none
         self.size = 0  # partitions at its last use
         self.weight = SESSION_BYTES
         self.partitions: dict[Key, SessionPartition] = {}
@@ -172,11 +172,11 @@ class FetchSession:
             for part in topic.partitions
         )
 
-    def doubt(self) -> None:
+    def invalidate_offsets(self) -> None:
         """The leader's view of the follower's offsets may be stale: process them all again with its next request."""
         self.follower_epoch = UNHEARD
 
-    def registered_as(self, follower_epoch: int) -> None:
+    def set_follower_epoch(self, follower_epoch: int) -> None:
         """Make every partition due if the follower's broker epoch changed, or the offsets were invalidated."""
         if follower_epoch != self.follower_epoch:
             self.follower_epoch = follower_epoch
@@ -213,7 +213,7 @@ class FetchSession:
             self.due.pop(part, None)
         return changed
 
-    def gave_records(self, part: SessionPartition, high_watermark: int, log_start_offset: int) -> None:
+    def mark_records_sent(self, part: SessionPartition, high_watermark: int, log_start_offset: int) -> None:
         """The fast path of `must_send`, for a response with records of a single partition."""
         part.high_watermark, part.log_start_offset = high_watermark, log_start_offset
         self._turn = part.turn = self._turn + 1
@@ -312,7 +312,7 @@ class FetchSessions:
         session.epoch = next_epoch(session.epoch)
         self._use(session, now_ms)
 
-    def doubt(self, follower: int, topics: list[FetchTopic]) -> None:
+    def invalidate_offsets(self, follower: int, topics: list[FetchTopic]) -> None:
         """A follower sent offsets outside its sessions.
 
         That request may be a late one with stale offsets. Sessions do not repeat unchanged offsets, so those must be
@@ -320,7 +320,7 @@ class FetchSessions:
         """
         for session in self._sessions.values():
             if session.follower == follower and session.has_any(topics):
-                session.doubt()
+                session.invalidate_offsets()
 
     def _use(self, session: FetchSession, now_ms: int) -> None:
         """Mark a session as just used, and update its size."""

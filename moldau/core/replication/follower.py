@@ -32,7 +32,7 @@ class Follower(Replica):
         "directory_id",
         "failed",
         "leader",
-        "on_begins_later",
+        "on_log_start_moved",
         "on_settled",
         "retry_at_ms",
     )
@@ -55,7 +55,7 @@ class Follower(Replica):
         self._heard = False  # the leader has reported its high watermark
         self._renew = renew
         self.on_settled: Callable[[Follower], None] | None = None
-        self.on_begins_later: Callable[[Follower], None] | None = None  # to report a new log start offset
+        self.on_log_start_moved: Callable[[Follower], None] | None = None  # to report a new log start offset
         self.failed = False  # a write failed since the fetcher last checked
         self.backoff_ms = 0
         self.retry_at_ms = 0
@@ -69,12 +69,12 @@ class Follower(Replica):
     @property
     def settled(self) -> bool:
         """Whether everything fetched is synced, or for page-cache topics written."""
-        return self.own_end == self.log.end_offset and not self.log.unmade
+        return self.own_end == self.log.end_offset and not self.log.file_pending
 
     @property
-    def cutting(self) -> bool:
+    def truncating(self) -> bool:
         """Whether a truncation is still running, so that fetching must wait."""
-        return self.log.long_cut is not None
+        return self.log.truncation is not None
 
     @property
     def caught_up(self) -> bool:
@@ -116,7 +116,7 @@ class Follower(Replica):
             ends = where_to_cut(
                 partition_log.leader_epochs, partition_log.end_offset, diverging.epoch, diverging.end_offset
             )
-            self.cut(ends, answer.log_start_offset)
+            self.truncate_to(ends, answer.log_start_offset)
             return None
         refusal = self._append(answer) if answer.records else None
         if refusal is None and not answer.records:
@@ -133,10 +133,10 @@ class Follower(Replica):
         found = first_offsets(records)
         if found is not None and found[0] < own.end_offset <= found[1] and own.start_offset == own.end_offset:
             # The leader's log starts inside this batch, and the local records before it were deleted.
-            self.begin_anew(found[0])
+            self.reset(found[0])
         return append_replicated(self.log, records, self.leader_epoch)
 
-    def cut(self, offset: int, leader_start: int = 0) -> None:
+    def truncate_to(self, offset: int, leader_start: int = 0) -> None:
         """Truncate to `offset`. A log that starts after it is emptied, and restarts at `leader_start`."""
         partition_log = self.log
         if offset >= partition_log.end_offset:
@@ -153,14 +153,14 @@ class Follower(Replica):
             self.leader_epoch,
         )
         if offset < partition_log.start_offset:
-            self.begin_anew(leader_start)
+            self.reset(leader_start)
             return
         self._committed = min(self._committed, offset)
         self.high_watermark = partition_log.replicated_offset = min(self.high_watermark, offset)
-        partition_log.cut_to(offset)
+        partition_log.truncate_async(offset)
         self.notify_fetchers()
 
-    def begin_anew(self, offset: int) -> None:
+    def reset(self, offset: int) -> None:
         """Replace the log with an empty one that starts at `offset`."""
         self.log.listener = None
         self.log = self._renew(self, offset)
@@ -187,14 +187,14 @@ class Follower(Replica):
         """Use this config from the next append on."""
         self.log.reconfigure(config)
         self.synced_only = self.log.durable
-        self._tell()
+        self._notify_fetcher()
 
     def close(self) -> None:
         """Stop following: the replica is removed, or becomes leader."""
         self.closed = True
-        self.log.finish_cut()
+        self.log.finish_truncation()
         self.log.last_watermark = self.high_watermark
-        self.on_settled = self.on_begins_later = None
+        self.on_settled = self.on_log_start_moved = None
         if self.log.listener is self:
             self.log.listener = None
         self.notify_fetchers()
@@ -205,21 +205,21 @@ class Follower(Replica):
         self.backoff_ms = 0
         self._follow_watermark()
         self._follow_start()
-        self._tell()
+        self._notify_fetcher()
 
     def on_synced(self) -> None:
-        self._tell()
+        self._notify_fetcher()
 
     def on_start_moved(self) -> None:
         self.notify_fetchers()
-        if self.on_begins_later is not None:
-            self.on_begins_later(self)
+        if self.on_log_start_moved is not None:
+            self.on_log_start_moved(self)
 
     def on_failed(self, error: ErrorCode) -> None:  # noqa: ARG002 - the lost records are fetched again
         self.failed = True
         self.notify_fetchers()
-        self._tell()
+        self._notify_fetcher()
 
-    def _tell(self) -> None:
+    def _notify_fetcher(self) -> None:
         if self.on_settled is not None and (self.settled or self.log.offline):
             self.on_settled(self)

@@ -67,11 +67,11 @@ class _Held:
 class Gate:
     """One partition's queue. `rules` is None if the topic's rules were removed while batches still wait."""
 
-    __slots__ = ("_gates", "_place", "_queue", "_releasing", "config", "rules")
+    __slots__ = ("_gates", "_queue", "_releasing", "_report_directory", "config", "rules")
 
     def __init__(self, gates: Gates, place: str, config: LogConfig, rules: Rules | None) -> None:
         self._gates = gates
-        self._place = place
+        self._report_directory = place
         self._queue: deque[_Held] = deque()
         self._releasing = False
         self.config = config
@@ -82,7 +82,7 @@ class Gate:
         """Whether any batch is queued."""
         return bool(self._queue)
 
-    def glance(self, batch: Buffer) -> Claimed | None:
+    def peek(self, batch: Buffer) -> Claimed | None:
         """The fast path for a small batch whose only rule is key versions. None: use `take`."""
         if self._queue or self.rules is not record_rules.VERSIONS or len(batch) > SMALL_BYTES:
             return None
@@ -106,7 +106,7 @@ class Gate:
         if free and rules is not None and _is_small(rules, batch, size):
             try:
                 now_ms = gates.clock.wall_ms()
-                return record_rules.apply(rules, batch[:size], now_ms, self._place, SMALL_UNPACKED)
+                return record_rules.apply(rules, batch[:size], now_ms, self._report_directory, SMALL_UNPACKED)
             except TooLarge:
                 pass  # small only while compressed
         if gates.bytes_held + size > gates.bytes_max:
@@ -118,7 +118,7 @@ class Gate:
         if rules is None:
             held.outcome = whole
         else:
-            job = Job(rules, whole, gates.clock.wall_ms(), self._place)
+            job = Job(rules, whole, gates.clock.wall_ms(), self._report_directory)
             gates.recoder.submit(job, lambda outcome: self._on_outcome(held, outcome))
         return None
 
@@ -154,7 +154,7 @@ class Gate:
         try:
             then(outcome)
         except Exception:
-            log.exception("appending a queued batch to %s failed", self._place)
+            log.exception("appending a queued batch to %s failed", self._report_directory)
 
 
 def _is_small(rules: Rules, batch: Buffer, size: int) -> bool:

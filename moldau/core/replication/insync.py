@@ -216,7 +216,7 @@ class InSync:
             return None
         return self._propose(tuple(each for each in self.isr if each != id))
 
-    def shrinkage(self, leader_end: int, now_ms: int, lag_max_ms: int) -> Change | None:
+    def shrink_lagging(self, leader_end: int, now_ms: int, lag_max_ms: int) -> Change | None:
         """The change that removes followers which have not caught up for too long."""
         if self.pending is not None:
             return None

@@ -66,9 +66,9 @@ class IsrChanges:
             )
         if request.topics:
             self._waiting = True
-            self._controller.ask(request, lambda outcome: self._answered(wanted, outcome), TIMEOUT_MS)
+            self._controller.ask(request, lambda outcome: self._on_response(wanted, outcome), TIMEOUT_MS)
 
-    def _answered(
+    def _on_response(
         self, asked: dict[Key, tuple[Partition, Change]], outcome: AlterPartitionResponse | LinkFailure
     ) -> None:
         self._waiting = False

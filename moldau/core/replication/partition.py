@@ -47,7 +47,7 @@ _LOST_TAIL = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This replica lost record
 class Overseer(Protocol):
     """What a leader needs from its broker to maintain the ISR."""
 
-    patience: Patience
+    isr_timeouts: Patience
 
     @property
     def now_ms(self) -> int:
@@ -64,7 +64,7 @@ class Partition(Replica):
         "_committed_waits",
         "_deleted_waits",
         "_gates",
-        "_overseer",
+        "_isr_support",
         "_written_waits",
         "appends",
         "failures",
@@ -87,7 +87,7 @@ class Partition(Replica):
         # The log itself, or the wrapper that checks conditional appends.
         self.appends: PartitionLog | ConditionalLog = partition_log
         self.high_watermark = self.own_end
-        self._overseer: Overseer | None = None
+        self._isr_support: Overseer | None = None
         self.guarded = internal  # whether clients' writes may have to be rejected
         self._written_waits: list[Wait] = []
         self._committed_waits = _NO_WAITS
@@ -100,7 +100,7 @@ class Partition(Replica):
         if gates is not None:
             self._set_gate(gates)
         partition_log.listener = self
-        partition_log.replicated_offset = LONG_MAX  # until `replicate`: a follower may have limited it
+        partition_log.replicated_offset = LONG_MAX  # until `start_replication`: a follower may have limited it
 
     def reconfigure(self, config: LogConfig) -> None:
         """Use this config from the next append on. The high watermark never moves back."""
@@ -121,21 +121,21 @@ class Partition(Replica):
 
     # -- other replicas
 
-    def replicate(self, in_sync: InSync, overseer: Overseer, committed: int) -> None:
+    def start_replication(self, in_sync: InSync, overseer: Overseer, committed: int) -> None:
         """Start tracking followers. `committed` is the last known high watermark."""
         self.in_sync = in_sync
-        self._overseer = overseer
+        self._isr_support = overseer
         if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
-            self.log.refuse_appends(_LOST_TAIL)  # other replicas have records at these offsets
+            self.log.reject_appends(_LOST_TAIL)  # other replicas have records at these offsets
         self.high_watermark = self.log.replicated_offset = min(committed, self.high_watermark)
         self.advance()
 
-    def replicate_no_more(self) -> None:
+    def stop_replication(self) -> None:
         """Stop tracking followers: this is the only replica left."""
-        self.in_sync = self._overseer = None
+        self.in_sync = self._isr_support = None
         if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
             self.log.clear_damage()
-            self.log.refuse_appends(None)
+            self.log.reject_appends(None)
         self.log.replicated_offset = LONG_MAX
         self.advance()
 
@@ -153,7 +153,7 @@ class Partition(Replica):
 
     def advance(self) -> None:
         """Advance the high watermark after a change of the ISR or of a replica's offset."""
-        in_sync, overseer = self.in_sync, self._overseer
+        in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is None or overseer is None:
             self.guarded = self.internal
             self._advance(self.own_end)
@@ -167,12 +167,12 @@ class Partition(Replica):
         short = self.under_min_isr
         self.guarded = self.internal or short
         if not short:
-            self._advance(in_sync.committed(self.own_end, overseer.now_ms, overseer.patience))
+            self._advance(in_sync.committed(self.own_end, overseer.now_ms, overseer.isr_timeouts))
             self.log.replicated_offset = self.high_watermark
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start_offset: int) -> None:
         """Record a follower's fetch from `offset`."""
-        in_sync, overseer = self.in_sync, self._overseer
+        in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is None or overseer is None or follower not in in_sync.followers:
             return
         progress = in_sync.followers[follower]
@@ -186,7 +186,7 @@ class Partition(Replica):
         if follower not in in_sync.isr:
             if offset < self.high_watermark:  # the follower's CRC check does not cover offsets
                 self.log.verify_before_serving(offset, again=False)
-            self.look_for_arrivals()
+            self.maybe_expand_isr()
         elif offset < self.high_watermark and (change := in_sync.without(follower)) is not None:
             log.warning("%s-%d: broker %d lost records and is not in sync", self.topic, self.index, follower)
             overseer.propose(self, change)
@@ -195,9 +195,9 @@ class Partition(Replica):
         if self._deleted_waits:
             self._settle_deletions()
 
-    def look_for_arrivals(self) -> None:
+    def maybe_expand_isr(self) -> None:
         """Propose adding a caught-up follower to the ISR."""
-        in_sync, overseer = self.in_sync, self._overseer
+        in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is not None and overseer is not None and len(in_sync.isr) < len(in_sync.replicas):
             change = in_sync.expansion(self.high_watermark)
             if change is not None:
@@ -205,7 +205,7 @@ class Partition(Replica):
 
     def add_successor(self, follower: int, broker_epoch: int) -> bool:
         """Ask for a follower with a longer log to be added to the ISR. False if that is not possible yet."""
-        in_sync, overseer = self.in_sync, self._overseer
+        in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is None or overseer is None:
             return False
         change = in_sync.with_successor(follower, broker_epoch, overseer.now_ms)
@@ -213,21 +213,21 @@ class Partition(Replica):
             overseer.propose(self, change)
         return change is not None
 
-    def look_for_laggards(self) -> None:
+    def maybe_shrink_isr(self) -> None:
         """Propose removing followers from the ISR that have lagged for too long."""
-        in_sync, overseer = self.in_sync, self._overseer
+        in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is not None and overseer is not None:
-            change = in_sync.shrinkage(self.log.written_offset, overseer.now_ms, overseer.patience.lag_max_ms)
+            change = in_sync.shrink_lagging(self.log.written_offset, overseer.now_ms, overseer.isr_timeouts.lag_max_ms)
             if change is not None:
                 overseer.propose(self, change)
 
-    def look_for_silent(self) -> None:
+    def maybe_remove_silent(self) -> None:
         """Propose removing followers from the ISR that have stopped fetching while acknowledgements wait."""
-        in_sync, overseer = self.in_sync, self._overseer
+        in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is None or overseer is None or not self._committed_waits:
             return
         least = self._min_isr(in_sync)
-        silence_max_ms = overseer.patience.silence_max_ms
+        silence_max_ms = overseer.isr_timeouts.silence_max_ms
         change = in_sync.without_silent(self.log.written_offset, overseer.now_ms, silence_max_ms, least)
         if change is not None:
             overseer.propose(self, change)
@@ -341,8 +341,8 @@ class Partition(Replica):
         if waits:
             self._written_waits = [wait for wait in waits if wait[0] > written]
             self._settle([wait for wait in waits if wait[0] <= written], ErrorCode.NONE)
-        if in_sync is not None and self._overseer is not None:
-            in_sync.wrote(written, self._overseer.now_ms)
+        if in_sync is not None and self._isr_support is not None:
+            in_sync.wrote(written, self._isr_support.now_ms)
             self._notify(self.follower_waiters)  # followers fetch uncommitted records too
             if not in_sync.complete:  # with a full ISR, it cannot advance before the followers fetch
                 self.advance()
@@ -361,7 +361,7 @@ class Partition(Replica):
     def on_failed(self, error: ErrorCode) -> None:
         """Fail the waits for records that were rolled back, or all if the log is offline."""
         if self.refused is not None and not self.log.offline:
-            self.refused.note_taken_back((self.topic, self.topic_id), self.index, error, self.log.producers)
+            self.refused.note_rolled_back((self.topic, self.topic_id), self.index, error, self.log.producers)
         stands = -1 if self.log.offline else self.log.end_offset
         waits = [*self._written_waits, *self._committed_waits]
         self._written_waits = [wait for wait in self._written_waits if wait[0] <= stands]

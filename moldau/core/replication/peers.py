@@ -45,10 +45,10 @@ class Peers:
         self._clock = clock
         self._config = config
         self._reader = Reader(node_id, broker_epoch, clock.monotonic_ms)
-        self._streams: dict[tuple[int, bool], LeaderStream] = {}
+        self._fetchers: dict[tuple[int, bool], LeaderStream] = {}
         self._brokers: Mapping[int, BrokerImage] = {}
         self.changes = IsrChanges(node_id, controller, broker_epoch)
-        self.patience = Patience(config.lag_time_max_ms, config.silence_max_ms)
+        self.isr_timeouts = Patience(config.lag_time_max_ms, config.silence_max_ms)
         self._leader_throttle, self._follower_throttle = Throttle(), Throttle()
 
     @property
@@ -56,7 +56,7 @@ class Peers:
         """Monotonic."""
         return self._clock.monotonic_ms()
 
-    def see(self, image: ClusterImage) -> None:
+    def apply_image(self, image: ClusterImage) -> None:
         """Take the brokers and throttle rates from a newly committed image."""
         self._brokers = image.brokers
         own = image.config(ResourceType.BROKER, str(self._reader.node_id))
@@ -83,7 +83,7 @@ class Peers:
         broker = self._brokers.get(id)
         return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
 
-    def closest(self, partition: Replica, rack: str, offset: int) -> int:
+    def preferred_read_replica(self, partition: Replica, rack: str, offset: int) -> int:
         """The preferred read replica (KIP-392) for a consumer in `rack` at `offset`; -1 for this broker."""
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
@@ -114,37 +114,37 @@ class Peers:
     def follow(self, follower: Follower) -> None:
         """Add a partition to its leader's fetcher; fetching starts with the next `flush`."""
         place = (follower.leader, follower.synced_only)
-        stream = self._streams.get(place)
+        stream = self._fetchers.get(place)
         if stream is None:
             send = partial(self.send, follower.leader, SYNCED if follower.synced_only else PAGE_CACHE)
-            stream = self._streams[place] = LeaderStream(
+            stream = self._fetchers[place] = LeaderStream(
                 follower.leader, send, self._reader, self._config, self._own_throttle_of
             )
         stream.add(follower)
 
     def repeat(self, follower: Follower) -> None:
         """Resend the fetch offset of a follower that is not in the ISR."""
-        for stream in self._streams.values():
+        for stream in self._fetchers.values():
             stream.repeat(follower)
 
     def flush(self) -> None:
         """Send the fetches that are due."""
-        for stream in self._streams.values():
-            stream.pump()
+        for stream in self._fetchers.values():
+            stream.maybe_fetch()
 
     def unfollow(self, follower: Follower) -> None:
         """Remove a partition from its fetcher."""
-        for stream in self._streams.values():
+        for stream in self._fetchers.values():
             stream.remove(follower)
 
     def tick(self, now_ms: int) -> None:
         """Retry what is due, and drop idle fetchers. Call it often."""
         self.changes.send()
-        for place, stream in list(self._streams.items()):
+        for place, stream in list(self._fetchers.items()):
             if len(stream):
                 stream.tick(now_ms)
             elif stream.idle:
-                del self._streams[place]
+                del self._fetchers[place]
 
     def send(self, broker_id: int, purpose: str, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
         """Send a request to another broker. `then` is called at once if that broker has no known endpoint."""

@@ -81,13 +81,13 @@ class RefusedBatches(dict[Key, Refused]):
         else:
             self._note_known((producers, producer_id), refused)
 
-    def note_taken_back(
+    def note_rolled_back(
         self, topics: tuple[str | bytes, ...], index: int, code: ErrorCode, producers: ProducerStates
     ) -> None:
         """Record batches that were rolled back after a failed write. `topics` has the topic's name and id."""
         if producers.gaps:
             return
-        for producer_id, (epoch, sequence, following) in producers.taken_back.items():
+        for producer_id, (epoch, sequence, following) in producers.rolled_back.items():
             refused = Refused(epoch, sequence, following, self._now_ms + KEPT_MS, Refusal(code, _WHY))
             if producers.state(producer_id) is not None:
                 self._note_known((producers, producer_id), refused)

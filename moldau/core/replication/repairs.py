@@ -89,7 +89,7 @@ class Repairs:
             self._forget(key)
             return
         state = topic.partitions[index]
-        home = self._directories.home(topic.name, index)
+        home = self._directories.directory_of(topic.name, index)
         if home is None or home.offline:
             return
         damage = self._damage_of(key, home.logs[topic.name, index])

@@ -45,9 +45,9 @@ class Replicas:
 
     __slots__ = (
         "_config_of",
-        "_departed",
         "_image",
         "_laggards_due_ms",
+        "_removed_replicas",
         "_standbys",
         "_starting",
         "_unassigned",
@@ -56,16 +56,16 @@ class Replicas:
         "directories",
         "failures",
         "followed",
-        "gates",
         "node_id",
         "now_ms",
-        "on_led",
-        "on_lost",
-        "on_placed",
+        "on_became_leader",
+        "on_directories_assigned",
+        "on_lost_leadership",
         "peers",
         "refused",
         "repairs",
         "turns",
+        "validation_queues",
     )
 
     def __init__(
@@ -75,24 +75,24 @@ class Replicas:
         self.directories = directories
         self._config_of = config_of
         self._laggards_due_ms = 0
-        self._departed: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
+        self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
         self._standbys: dict[tuple[bytes, int], Standby] = {}  # of partitions that others lead
         self._starting = True  # no client is served yet
         self.by_name: dict[str, list[Hosted]] = {}
         self.by_id: dict[bytes, list[Hosted]] = {}
         self.peers: Peers | None = None  # set before the first image, or never
         self.followed: dict[tuple[bytes, int], Follower] = {}  # partitions that others lead, by topic id and index
-        self.gates: Gates | None = None  # for topics that validate records; set at startup, or never
+        self.validation_queues: Gates | None = None  # for topics that validate records; set at startup, or never
         self.turns: Turns | None = None  # for loading key versions; set at startup, or never
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RefusedBatches()
         self.repairs = Repairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
         self._image: ClusterImage | None = None  # None before the first one, and once closed
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
-        self.on_led: Callable[[Partition], None] | None = None
-        self.on_lost: Callable[[Partition], None] | None = None
+        self.on_became_leader: Callable[[Partition], None] | None = None
+        self.on_lost_leadership: Callable[[Partition], None] | None = None
         # Called with the directories of replicas, by (topic id, partition), that the metadata does not have yet.
-        self.on_placed: Callable[[dict[tuple[bytes, int], bytes]], None] | None = None
+        self.on_directories_assigned: Callable[[dict[tuple[bytes, int], bytes]], None] | None = None
         self._unassigned: dict[tuple[bytes, int], bytes] = {}
 
     def get(self, topic: str, index: int) -> Partition | None:
@@ -144,7 +144,7 @@ class Replicas:
     def apply(self, image: ClusterImage, before: ClusterImage | None) -> None:
         """Update the replicas to match a newly committed image."""
         if self.peers is not None:
-            self.peers.see(image)
+            self.peers.apply_image(image)
         self._starting = before is None
         self._image = image
         old = before.topics_by_id if before is not None else {}
@@ -163,8 +163,8 @@ class Replicas:
                 directory.vanished.clear()  # a later topic of the same name has lost nothing
         if self._unassigned:
             placed, self._unassigned = self._unassigned, {}
-            if self.on_placed is not None:
-                self.on_placed(placed)
+            if self.on_directories_assigned is not None:
+                self.on_directories_assigned(placed)
 
     @property
     def waiting(self) -> bool:
@@ -176,7 +176,7 @@ class Replicas:
         self.now_ms = now_ms
         laggards = self.peers is not None and now_ms >= self._laggards_due_ms
         if laggards and self.peers is not None:
-            self._laggards_due_ms = now_ms + self.peers.patience.lag_max_ms // 2
+            self._laggards_due_ms = now_ms + self.peers.isr_timeouts.lag_max_ms // 2
         for partitions in self.by_name.values():
             for partition in partitions:
                 if partition is not None:
@@ -185,8 +185,8 @@ class Replicas:
                         _look_after_followers(partition, partition.in_sync, laggards=laggards)
         if self._standbys:
             self._read_versions()
-        if self._departed:
-            self._delete_departed(now_ms)
+        if self._removed_replicas:
+            self._delete_removed_replicas(now_ms)
         self.refused.forget(now_ms)
         if self._image is not None:
             self.repairs.tick(self._image, self.peers, now_ms)
@@ -204,10 +204,10 @@ class Replicas:
             else:
                 standby.follow(follower.high_watermark)
 
-    def _delete_departed(self, now_ms: int) -> None:
-        for key, (name, due_ms) in list(self._departed.items()):
+    def _delete_removed_replicas(self, now_ms: int) -> None:
+        for key, (name, due_ms) in list(self._removed_replicas.items()):
             if due_ms <= now_ms:
-                del self._departed[key]
+                del self._removed_replicas[key]
                 self._delete_log_of(key, name)
 
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
@@ -259,7 +259,7 @@ class Replicas:
             if state.leader == self.node_id:
                 hosted[index] = self._lead(image, topic, index, hosted[index])
             else:
-                hosted[index] = self._lead_no_more(hosted[index])
+                hosted[index] = self._stop_leading(hosted[index])
                 if self.peers is not None:
                     self._follow(image, topic, index, self.peers)
 
@@ -278,46 +278,46 @@ class Replicas:
         follower = self.followed.pop((topic.id, index), None)
         if follower is not None:
             self._stop_following(follower)
-        self._departed.pop((topic.id, index), None)
+        self._removed_replicas.pop((topic.id, index), None)
         if partition is not None and partition.closed:
             # Its directory failed, and an unclean election recreates it in another.
             self.directories.delete_log(topic.name, index)
             partition = None
         if partition is None:
-            return self._host(image, topic, index)
+            return self._create_leader(image, topic, index)
         if partition.leader_epoch != state.leader_epoch:
             partition.leader_epoch = state.leader_epoch
-            self._share(partition, state, partition.high_watermark)
+            self._update_replication(partition, state, partition.high_watermark)
             partition.notify_fetchers()
         elif partition.in_sync is not None and len(state.replicas) > 1:
             partition.in_sync.update(state, self.now_ms)
             partition.advance()
         else:
-            self._share(partition, state, partition.high_watermark)
+            self._update_replication(partition, state, partition.high_watermark)
         return partition
 
-    def _share(self, partition: Partition, state: PartitionImage, committed: int) -> None:
+    def _update_replication(self, partition: Partition, state: PartitionImage, committed: int) -> None:
         """Start or stop tracking a leader's followers, depending on its replica count."""
         peers = self.peers
         if peers is not None and len(state.replicas) > 1:
             end_offset = partition.log.end_offset
             in_sync = InSync(self.node_id, state, end_offset, peers.now_ms, peers.eligible)
-            partition.replicate(in_sync, peers, committed)
+            partition.start_replication(in_sync, peers, committed)
         elif partition.in_sync is not None:
-            partition.replicate_no_more()
+            partition.stop_replication()
 
-    def _lead_no_more(self, partition: Hosted) -> Hosted:
+    def _stop_leading(self, partition: Hosted) -> Hosted:
         """Stop leading a partition."""
         if partition is None or partition.closed:
             return partition
         if partition.log.offline:
             # It stays listed, and returns this error until it is recreated in another directory.
             partition.close(ErrorCode.KAFKA_STORAGE_ERROR)
-            if self.on_lost is not None:
-                self.on_lost(partition)
+            if self.on_lost_leadership is not None:
+                self.on_lost_leadership(partition)
             return partition
-        if self.on_lost is not None:
-            self.on_lost(partition)  # first, so that a coordinator unloads its shard instead of reloading it
+        if self.on_lost_leadership is not None:
+            self.on_lost_leadership(partition)  # first, so that a coordinator unloads its shard instead of reloading it
         partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return None
 
@@ -335,9 +335,9 @@ class Replicas:
             self._stop_following(follower)
         if self.node_id not in state.replicas:
             if self.directories.get(topic.name, index) is not None:
-                self._departed.setdefault(key, (topic.name, self.now_ms + DEPARTED_MS))
+                self._removed_replicas.setdefault(key, (topic.name, self.now_ms + DEPARTED_MS))
             return
-        self._departed.pop(key, None)
+        self._removed_replicas.pop(key, None)
         absent = self.directories.get(topic.name, index) is None
         if state.leader == NO_LEADER and absent and self._vanished_from(topic, index, state) is None:
             return  # no leader to copy from, and the old log may return with its directory
@@ -355,7 +355,7 @@ class Replicas:
         if partition_log.config.conditional and key not in self._standbys:
             in_background = partial(self._in_background, topic.name, index)
             self._standbys[key] = Standby(partition_log, len(topic.partitions), in_background)
-        self._place(topic, index, state)
+        self._report_directory(topic, index, state)
         if state.leader != NO_LEADER:
             peers.follow(follower)
 
@@ -367,7 +367,7 @@ class Replicas:
     def _renew(self, follower: Follower, offset: int) -> PartitionLog:
         """Replace the log of a follower by an empty one that begins at `offset`."""
         old, directories = follower.log, self.directories
-        home = directories.home(follower.topic, follower.index)
+        home = directories.directory_of(follower.topic, follower.index)
         directories.delete_log(follower.topic, follower.index)
         wanted = bytes(16) if home is None else home.id
         fresh = directories.create_log(follower.topic, follower.index, follower.topic_id, old.config, wanted)
@@ -379,7 +379,7 @@ class Replicas:
     def _replace_damaged(self, key: tuple[bytes, int]) -> None:
         """Set a follower's files aside, and copy the partition from the beginning."""
         follower, image, peers = self.followed[key], self._image, self.peers
-        home = self.directories.home(follower.topic, follower.index)
+        home = self.directories.directory_of(follower.topic, follower.index)
         if home is None or image is None or peers is None or follower.log.in_flight is not None:
             return  # it is being written or moved: the next check tries again
         del self.followed[key]
@@ -398,18 +398,18 @@ class Replicas:
         self._follow(image, image.topics_by_id[key[0]], follower.index, peers)
         peers.flush()
 
-    def _host(self, image: ClusterImage, topic: TopicImage, index: int) -> Partition:
+    def _create_leader(self, image: ClusterImage, topic: TopicImage, index: int) -> Partition:
         state = topic.partitions[index]
         partition_log = self._log_of(image, topic, index, state)
         partition = Partition(
             partition_log,
             state.leader_epoch,
             internal=topic.name in INTERNAL_TOPICS,
-            gates=self.gates,
+            gates=self.validation_queues,
             refused=self.refused,
         )
-        self._share(partition, state, partition_log.last_watermark)
-        home = self.directories.home(topic.name, index)
+        self._update_replication(partition, state, partition_log.last_watermark)
+        home = self.directories.directory_of(topic.name, index)
         if partition_log.config.conditional:
             in_background = partial(self._in_background, topic.name, index)
             partition.appends = ConditionalLog(
@@ -421,21 +421,21 @@ class Replicas:
                 standby=self._standbys.pop((topic.id, index), None),
             )
         if home is not None and not home.offline:
-            self._place(topic, index, state)
-            if self.on_led is not None:
-                self.on_led(partition)
+            self._report_directory(topic, index, state)
+            if self.on_became_leader is not None:
+                self.on_became_leader(partition)
         return partition
 
-    def _place(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
+    def _report_directory(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
         """Queue the replica's directory for AssignReplicasToDirs, if the metadata has another."""
-        home = self.directories.home(topic.name, index)
+        home = self.directories.directory_of(topic.name, index)
         # `ReplicaRepairs` decides when a replica leaves the LOST directory.
         if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
             self._unassigned[topic.id, index] = home.id
 
     def _in_background(self, topic: str, index: int, work: Work, done: Done) -> None:
         """Run `work` off the loop, in order with the other file operations of the partition's directory."""
-        home = self.directories.home(topic, index)
+        home = self.directories.directory_of(topic, index)
         if home is None or home.offline:
             done(None, FileNotFoundError(f"{topic}-{index}"))
         elif (turns := self.turns) is None:
@@ -499,7 +499,7 @@ class Replicas:
 
     def _remove(self, topic: TopicImage) -> None:
         for index in range(len(topic.partitions)):
-            if self._departed.pop((topic.id, index), None) is not None:
+            if self._removed_replicas.pop((topic.id, index), None) is not None:
                 self._delete_log_of((topic.id, index), topic.name)
             follower = self.followed.pop((topic.id, index), None)
             if follower is not None:
@@ -513,18 +513,18 @@ class Replicas:
                 continue
             led = not partition.closed
             partition.close(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-            if led and self.on_lost is not None:
-                self.on_lost(partition)
+            if led and self.on_lost_leadership is not None:
+                self.on_lost_leadership(partition)
             self.directories.delete_log(topic.name, partition.index)
 
 
 def _look_after_followers(partition: Partition, in_sync: InSync, *, laggards: bool) -> None:
     if len(in_sync.isr) < len(in_sync.replicas):
         # A caught-up follower does not resend its offset when it becomes eligible, so check here.
-        partition.look_for_arrivals()
+        partition.maybe_expand_isr()
         if partition.high_watermark < partition.end_offset:
             # A nearly caught-up follower stops counting once it is fenced or silent, and no request signals that.
             partition.advance()
-    partition.look_for_silent()
+    partition.maybe_remove_silent()
     if laggards:
-        partition.look_for_laggards()
+        partition.maybe_shrink_isr()

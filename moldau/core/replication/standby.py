@@ -59,23 +59,23 @@ class Standby:
     def follow(self, committed: int) -> None:
         """Continue reading up to `committed`."""
         partition_log = self.log
-        if self._busy or self._broken or partition_log.offline or partition_log.long_cut is not None:
+        if self._busy or self._broken or partition_log.offline or partition_log.truncation is not None:
             return
-        self._look_for_cuts()
+        self._handle_truncation()
         if self._slices is None and committed > self.keeper.offset:
             self._slices = self.keeper.replay_slices(committed)
         if self._slices is not None:
             self._busy, self._left = True, SLICES_A_TICK
             self._in_background(_nothing, self._go_on)
 
-    def _look_for_cuts(self) -> None:
+    def _handle_truncation(self) -> None:
         least_end, offset = self.log.least_end, self.keeper.offset
         if least_end < offset or (least_end < LONG_MAX and offset == UNREAD):
             self._begin()
         elif least_end < LONG_MAX:
             self.log.least_end = LONG_MAX
             self._slices = None  # they may have read truncated records
-            self.keeper.lost_file()
+            self.keeper.file_deleted()
 
     def _go_on(self, _: object, _failure: BaseException | None) -> None:
         """Read the next slice, in a later loop iteration."""
@@ -103,7 +103,7 @@ class Standby:
     def take_over(self) -> Versions:
         """Hand the index over when this broker becomes leader."""
         self._busy = False
-        self._look_for_cuts()
+        self._handle_truncation()
         self.keeper.follows = False
         self.keeper.replayed = 0  # count only what writers wait for
         return Versions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))

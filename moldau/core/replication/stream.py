@@ -108,18 +108,18 @@ class LeaderStream:
         key = _key(follower)
         self._followers[key] = follower
         follower.on_settled = self._settled
-        follower.on_begins_later = self.repeat
-        self._ask_for(key, follower)
+        follower.on_log_start_moved = self.repeat
+        self._schedule_fetch(key, follower)
 
     def remove(self, follower: Follower) -> None:
-        follower.on_settled = follower.on_begins_later = None
+        follower.on_settled = follower.on_log_start_moved = None
         key = _key(follower)
         if self._followers.get(key) is follower:
             del self._followers[key]
             self._asked.forget(key)
             for waiting in (self._positions, self._named, self._delayed, self._unsettled):
                 waiting.pop(key, None)
-            self.pump()
+            self.maybe_fetch()
 
     def repeat(self, follower: Follower) -> None:
         """Resend a partition's offsets: its log start offset moved, or the leader may have stale ones."""
@@ -132,14 +132,14 @@ class LeaderStream:
         for key, follower in list(self._delayed.items()):
             if follower.retry_at_ms <= now_ms:
                 del self._delayed[key]
-                self._ask_for(key, follower)
-        self.pump()
+                self._schedule_fetch(key, follower)
+        self.maybe_fetch()
 
-    def _ask_for(self, key: Key, follower: Follower) -> None:
+    def _schedule_fetch(self, key: Key, follower: Follower) -> None:
         """Include the partition in the next request, which waits until its last records are stored."""
         if follower.log.offline:
             self._asked.forget(key)
-        elif follower.cutting:
+        elif follower.truncating:
             self._asked.forget(key)
             self._positions.pop(key, None)
             self._delayed[key] = follower  # until the truncation is done
@@ -159,10 +159,10 @@ class LeaderStream:
                 follower.failed = False
                 self._delay(key, follower)
             else:
-                self._ask_for(key, follower)
-            self.pump()
+                self._schedule_fetch(key, follower)
+            self.maybe_fetch()
 
-    def pump(self) -> None:
+    def maybe_fetch(self) -> None:
         """Send the next request, if one is due."""
         if self._unsettled or not self._asked or self._reader.now_ms() < self._retry_at_ms:
             return
@@ -176,9 +176,9 @@ class LeaderStream:
             max_bytes=config.fetch_response_max_bytes,
         )
         self._sent += 1
-        self._asked.fill_in(request, self._ask)
+        self._asked.fill_request(request, self._ask)
         self._waiting += 1
-        self._send(request, partial(self._answered, self._generation, self._sent), config.socket_timeout_ms)
+        self._send(request, partial(self._on_response, self._generation, self._sent), config.socket_timeout_ms)
 
     def _ask(self, key: Key) -> FetchPartition:
         follower = self._followers[key]
@@ -187,7 +187,7 @@ class LeaderStream:
 
     # -- responses
 
-    def _answered(self, generation: int, number: int, outcome: FetchResponse | LinkFailure) -> None:
+    def _on_response(self, generation: int, number: int, outcome: FetchResponse | LinkFailure) -> None:
         if generation != self._generation:
             return
         self._waiting -= 1
@@ -207,19 +207,19 @@ class LeaderStream:
                     continue  # it changed while the request was in flight, and is fetched again
                 take = partial(self._take, key, follower, answer)
                 if alone:  # no other partition to batch the write with
-                    follower.log.keeper.write_at_once(take)
+                    follower.log.writer.write_at_once(take)
                 else:
                     take()
-        self.pump()
+        self.maybe_fetch()
 
     def _failed(self, why: LinkFailure | ErrorCode) -> None:
         """The whole request failed, so the state of the leader's session is unknown."""
-        self._asked.begin_anew()
+        self._asked.reset()
         self._waiting = 0
         self._generation += 1
         self._failures += 1
         if self._failures == 1 and why in _NO_SESSION:
-            self.pump()
+            self.maybe_fetch()
             return
         wait_ms = min(FIRST_BACKOFF_MS << min(self._failures - 1, 10), self._config.fetch_backoff_ms)
         self._retry_at_ms = self._reader.now_ms() + wait_ms
@@ -242,7 +242,7 @@ class LeaderStream:
             if refusal is None:
                 if answer.records and (throttle := self._throttle_of(follower)) is not None:
                     throttle.record(len(answer.records), self._reader.now_ms())
-                self._ask_for(key, follower)
+                self._schedule_fetch(key, follower)
                 return
             code, why = refusal.code, refusal.message or refusal.code.name
         if code not in _PASSING and not follower.backoff_ms:
@@ -278,15 +278,15 @@ class LeaderStream:
             step = after_out_of_range(follower.log.end_offset, leader_start, leader_end)
             try:
                 if step.way is Way.CUT:
-                    follower.cut(step.offset, leader_start)
+                    follower.truncate_to(step.offset, leader_start)
                 elif step.way is Way.ANEW:
-                    follower.begin_anew(step.offset)
+                    follower.reset(step.offset)
             except (MoldauError, OSError) as error:
                 log.warning("%s-%d cannot be truncated: %s", follower.topic, follower.index, error)
                 self._delay(key, follower)
                 return
-            self._ask_for(key, follower)
-            self.pump()
+            self._schedule_fetch(key, follower)
+            self.maybe_fetch()
 
         ask(LATEST, lambda leader_end: ask(EARLIEST_LOCAL, lambda leader_start: go_on(leader_end, leader_start)))
 

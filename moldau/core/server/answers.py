@@ -63,7 +63,7 @@ class Answers:
         self.waiting_bytes = 0  # total weight of the pending responses
         self.closed = False
 
-    def give(self, answer: Any, correlation: int, endpoint: Endpoint) -> None:
+    def send(self, answer: Any, correlation: int, endpoint: Endpoint) -> None:
         """Send a completed response now, or queue it after the pending ones."""
         if self.queue:
             self.queue.append((self._held(answer, correlation, endpoint), 0, None))

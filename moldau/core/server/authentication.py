@@ -59,7 +59,7 @@ class Authentication:
         self._settings = settings
         self._open_gate = open_gate
         self._shut_gate = shut_gate
-        self._session_over = session_over
+        self._session_expired = session_over
         self._expiry: Callable[[], None] | None = None
         self._checking: Pending[Outcome] | None = None
         self._authenticated_ms = 0
@@ -72,7 +72,7 @@ class Authentication:
         )
 
     @property
-    def proven(self) -> bool:
+    def authenticated(self) -> bool:
         """Whether the client has authenticated. Stays true after the session expires."""
         return self.dialogue.user is not None
 
@@ -83,7 +83,7 @@ class Authentication:
 
     def handshake(self, mechanism: str, version: int) -> bool:
         """Choose a mechanism; False for one that is not enabled. Raises OutOfTurn."""
-        if self.proven:
+        if self.authenticated:
             now_ms = self._ctx.clock.monotonic_ms()
             if version == 0 or now_ms < self._renewable_from_ms:
                 raise OutOfTurn("SaslHandshake was repeated too soon")
@@ -101,7 +101,7 @@ class Authentication:
     def step(self, token: bytes) -> Outcome | Pending[Outcome]:
         """Process one SASL token from the client. Raises if none is expected."""
         # Failures of other clients at the same address do not block re-authentication.
-        waits = self.dialogue.state is State.TOKENS and not self.proven
+        waits = self.dialogue.state is State.TOKENS and not self.authenticated
         if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
             self.dialogue.state = State.FAILED
             refusal = AuthenticationFailed("Authentication failed: too many logins from this address have failed")
@@ -109,10 +109,10 @@ class Authentication:
             return refusal
         answer = self._step(token)
         if not isinstance(answer, Pending):
-            return self._answered(answer)
+            return self._on_step_result(answer)
         outcome: Pending[Outcome] = Pending(answer.abandon)
         self._checking = outcome
-        answer.then(lambda value: outcome.complete(self._answered(value)))
+        answer.then(lambda value: outcome.complete(self._on_step_result(value)))
         return outcome
 
     def _step(self, token: bytes) -> Answer | Pending[Answer]:
@@ -121,9 +121,9 @@ class Authentication:
         except AuthenticationFailed as error:
             return error
 
-    def _answered(self, answer: Answer) -> Outcome:
+    def _on_step_result(self, answer: Answer) -> Outcome:
         if self.dialogue.state is State.DONE:
-            problem = self._refusal_reason()
+            problem = self._rejection_reason()
             if problem:
                 self.dialogue.state = State.FAILED
                 answer = AuthenticationFailed(f"Authentication failed: {problem}")
@@ -141,12 +141,12 @@ class Authentication:
         if not lifetime_ms:
             self._renewable_from_ms = self._authenticated_ms + REAUTH_LEAST_MS
         else:
-            self._expiry = self._ctx.services.loop.call_later(lifetime_ms / 1000, self._session_over).cancel
+            self._expiry = self._ctx.services.loop.call_later(lifetime_ms / 1000, self._session_expired).cancel
         self._open_gate()
         audited.login_succeeded(self._ctx, self.dialogue.mechanism)
         return answer, lifetime_ms
 
-    def _refusal_reason(self) -> str:
+    def _rejection_reason(self) -> str:
         """Why a client with valid credentials is rejected anyway; empty if it is not."""
         expires_ms = self.dialogue.expires_ms
         if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
@@ -161,7 +161,7 @@ class Authentication:
         left_ms = max(1, self.dialogue.expires_ms - self._ctx.clock.wall_ms())  # 0 would mean unlimited
         return min(allowed_ms, left_ms) if allowed_ms else left_ms
 
-    def bounded(self, wait_ms: int) -> int:
+    def cap_wait_ms(self, wait_ms: int) -> int:
         """Cap a request's wait time at half of the remaining session lifetime.
 
         Clients re-authenticate when a tenth is left, but cannot finish until they have all earlier responses.

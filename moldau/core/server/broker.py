@@ -114,7 +114,7 @@ class Broker:
         self._ticker: Ticker | None = None
         self._stored: ClusterImage | None = None  # the metadata on disk, until it is known to be committed
         self.joining = False  # startup is waiting for other nodes
-        self._holds_back = False  # catching up with the metadata: images may be stale and are not applied
+        self._catching_up = False  # catching up with the metadata: images may be stale and are not applied
 
     async def start(self) -> None:
         """Recover the logs, join the cluster, open the listeners. Cleans up on ConfigError and StorageError."""
@@ -124,12 +124,12 @@ class Broker:
             if self.joining:
                 await self.stop()
             else:
-                self._give_back()
+                self._release_resources()
             raise
         finally:
             self.joining = False
 
-    def _give_back(self) -> None:
+    def _release_resources(self) -> None:
         """Release threads, files and directory locks."""
         self._links.close()
         self._recoder.close()
@@ -148,24 +148,24 @@ class Broker:
         self.member = Member(self.configs, self._clock, self._loop, self._links, self.controller)
         self.controller.channel = self.member.channel("broker")
         self.member.watch_brokers()
-        self.member.introduce_controller(random_uuid(self._random(16)))
-        self._aside = StandingAside(config.node_id, self.view.log_config, self._is_on_full_disk)
+        self.member.register_controller(random_uuid(self._random(16)))
+        self._disk_full_fencing = StandingAside(config.node_id, self.view.log_config, self._is_on_full_disk)
         self.live = LiveConfigs(self.configs, self.view)
         self.live.on_change.append(self._settings_changed)
         self.replicas = Replicas(config.node_id, self.directories, self.view.log_config)
-        self.replicas.gates = Gates(self._recoder, self._clock, config.recoder_bytes_max)
+        self.replicas.validation_queues = Gates(self._recoder, self._clock, config.recoder_bytes_max)
         self.replicas.turns = Turns(self._clock.monotonic_ms, self._soon)
         self.replicas.peers = Peers(
             config.node_id,
             self._links,
             self.member.channel("replication"),
             listener=inter_broker_listener(config, self.configs.cluster),
-            broker_epoch=lambda: self.member.life.epoch,
+            broker_epoch=lambda: self.member.lifecycle.epoch,
             clock=self._clock,
             config=self.configs.replication,
         )
         self._placements = Placements(self.controller.assign_directories, self._soon, self._clock.monotonic_ms)
-        self.replicas.on_placed = self._placements.tell
+        self.replicas.on_directories_assigned = self._placements.report
         self.replicas.now_ms = self._clock.monotonic_ms()  # requests come before the first tick
         self.groups = GroupCoordinator(
             self.configs.groups,
@@ -183,55 +183,55 @@ class Broker:
             self._marker_writer.write,
         )
         self.directories.moves = self.moves = self._make_moves()
-        self.replicas.on_led = self._led
-        self.replicas.on_lost = self._lost
+        self.replicas.on_became_leader = self._led
+        self.replicas.on_lost_leadership = self._lost
         self.controller.on_image.append(self._image_changed)
 
         self.controller.load()
-        if self._leads_alone():
-            await self._lead_alone()
+        if self._is_single_voter():
+            await self._start_single_node()
         else:
             await self._join()
-        self.directories.go_on_moving()
+        self.directories.resume_moves()
 
     # -- startup: as a single node, as a broker in a cluster, or as a controller only
 
-    def _leads_alone(self) -> bool:
+    def _is_single_voter(self) -> bool:
         """Whether this node has both roles and is the only voter."""
         roles = set(self.configs.broker.process_roles)
         return roles == {BROKER, CONTROLLER} and self.controller.quorum.voters.ids == (self.configs.broker.node_id,)
 
-    async def _lead_alone(self) -> None:
+    async def _start_single_node(self) -> None:
         registration = self._registration()
         outcome = await settled(self.controller.start(registration))
         if isinstance(outcome, Refusal):
             path = self.directories.metadata.path
             raise StorageError(f"{path}: the metadata cannot be written: {outcome.message or outcome.code.name}")
-        self._look_at_partitions()
+        self._check_partitions()
         self._assemble()
-        await self._listen_to_controllers()
+        await self._open_controller_listeners()
         await self._listen()
         await self._open_monitoring()
         self._start_ticking()
-        introduction = self.member.introduce(registration, self.controller.image.cluster_id, -1)
-        self.member.life.resume(self.controller.broker_epoch, introduction)
+        introduction = self.member.registration_request(registration, self.controller.image.cluster_id, -1)
+        self.member.lifecycle.resume(self.controller.broker_epoch, introduction)
 
     async def _join(self) -> None:
         """Join the metadata quorum, then register with the active controller."""
         if self.configs.broker.authorizer_class_name:
             self._stored = self.controller.writer.stored()
         self._assemble()
-        await self._listen_to_controllers()
+        await self._open_controller_listeners()
         await self._open_monitoring()
-        self._holds_back = BROKER in self.configs.broker.process_roles  # a controller-only node has no partitions
+        self._catching_up = BROKER in self.configs.broker.process_roles  # a controller-only node has no partitions
         self._start_ticking()
         self.joining = True
-        self.controller.take_part()
+        self.controller.join_quorum()
         if BROKER not in self.configs.broker.process_roles:
             return
-        life = self.member.life
+        life = self.member.lifecycle
         epoch = self.directories.metadata.last_broker_epoch
-        life.register(self.member.introduce(self._registration(), self.controller.image.cluster_id, epoch))
+        life.register(self.member.registration_request(self._registration(), self.controller.image.cluster_id, epoch))
         timeout_ms = self.configs.cluster.registration_timeout_ms
         try:
             await asyncio.wait_for(settled(life.registered), timeout_ms / 1000)
@@ -241,16 +241,16 @@ class Broker:
                 "(initial.broker.registration.timeout.ms): see the log for the cause"
             ) from None
         await settled(life.caught_up)
-        self._holds_back = False
+        self._catching_up = False
         self._image_changed(self.controller.image, ClusterImage())
-        self._look_at_partitions()
+        self._check_partitions()
         await self._listen()
         life.ready()
         await settled(life.unfenced)
 
-    def _look_at_partitions(self) -> None:
+    def _check_partitions(self) -> None:
         """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
-        self.directories.set_strays_aside(partial(self.replicas.belongs, self.controller.image))
+        self.directories.rename_strays(partial(self.replicas.belongs, self.controller.image))
         warn_of_homeless(self.controller.image, self.configs.broker.node_id)
         given = self.configs.given.get(eligible.MINIMUM)
         minimum = eligible.overruled(self.controller.image, given)
@@ -286,9 +286,9 @@ class Broker:
             self._worker("moves"),
             self._clock,
             lambda: self.live.current.broker.moving_bytes_per_second,
-            lambda partition_log: self.cleaner.cleans(partition_log),
+            lambda partition_log: self.cleaner.is_cleaning(partition_log),
         )
-        moves.on_moved = lambda partition_log, home: self._placements.tell(
+        moves.on_moved = lambda partition_log, home: self._placements.report(
             {(partition_log.topic_id, partition_log.partition): home.id}
         )
         return moves
@@ -376,7 +376,7 @@ class Broker:
             ),
             marker_writer=self._marker_writer,
             fetch_sessions=FetchSessions(config.fetch_session_slots, config.fetch_session_cache_bytes, self._random),
-            authorizer=authorizer_of(config, self._image_of_rights(self.controller.image)),
+            authorizer=authorizer_of(config, self._acl_image(self.controller.image)),
             logins=self.logins,
         )
         around = (self._files, self._worker)
@@ -389,17 +389,17 @@ class Broker:
         quotas = ClientQuotas(self.configs.quotas)
         self._cold_reads = self._worker("cold-reads", COLD_READ_THREADS)
         self._connections = Connections(services, table, self._cold_reads, quotas)
-        self._connections.limit_clients(self.controller.image.quotas)
+        self._connections.apply_quotas(self.controller.image.quotas)
         for directory in self._opened:
-            directory.writer.on_behind = self._pace_connections
+            directory.writer.on_backpressure = self._pace_connections
             directory.writer.durable_rounds.inline_policy = Solitude(self._connections)
         self.monitoring = Monitoring(services, self._connections, lambda: self._opened)
-        services.trial = self._try
+        services.trial = self._check_settings
         self.tls = Tls(self._loop, self._clock, self.configs.tls_limits, self.configs.tls)
-        self.tls.take(self.live.current.tls)  # apply dynamic settings stored before this start
+        self.tls.load(self.live.current.tls)  # apply dynamic settings stored before this start
         self.monitoring.watch_tls(self.tls)
         if CONTROLLER in config.process_roles:
-            self.member.answer_itself(services)
+            self.member.enable_local_requests(services)
 
     async def _listen(self) -> None:
         """Open the listeners for clients and other brokers."""
@@ -408,7 +408,7 @@ class Broker:
         for endpoint in self.configs.broker.shared_endpoints():
             await self._open(endpoint, self._connections, shared=True)
 
-    async def _listen_to_controllers(self) -> None:
+    async def _open_controller_listeners(self) -> None:
         """Open the controller listeners."""
         config = self.configs.broker
         if self._services is None or CONTROLLER not in config.process_roles:
@@ -437,7 +437,7 @@ class Broker:
 
     def _pace_connections(self) -> None:
         """While a disk lags, turn off request pipelining: producers are slowed down instead of rejected."""
-        self._connections.serialize_requests(any(directory.writer.behind for directory in self._opened))
+        self._connections.serialize_requests(any(directory.writer.backpressure for directory in self._opened))
 
     def _session_maker(self, endpoint: Endpoint) -> SessionMaker:
         settings = self.configs.sasl.get(endpoint.name)
@@ -461,12 +461,12 @@ class Broker:
     def time_moved(self) -> None:
         """Run due timers now. For tests that advance the clock."""
         if self._ticker is not None:
-            self._ticker.hurry()
+            self._ticker.run_now()
 
     def reload(self) -> None:
         """Reload the TLS keys and certificates."""
         if self._services is not None:
-            self.tls.renew()
+            self.tls.reload()
 
     def _settings_changed(self, configs: Configs) -> None:
         """Pass dynamically changed settings to the components that keep a config."""
@@ -476,14 +476,14 @@ class Broker:
         cordoned = self.directories.cordon(configs.broker.cordoned_log_dirs)
         if self.controller.writer.active:
             self._soon(lambda: self.controller.cordon_directories(cordoned).then(_warn_on_failure("cordoned")))
-        self.member.life.cordoned = cordoned
-        self.member.life.hurry()
+        self.member.lifecycle.cordoned = cordoned
+        self.member.lifecycle.run_now()
         if self._services is not None:  # the services are built
             for services in filter(None, (self._services, self.member.services)):
                 services.config = configs.broker
-            self.tls.take(configs.tls)
+            self.tls.load(configs.tls)
 
-    def _try(self, settings: Mapping[str, str]) -> str | None:
+    def _check_settings(self, settings: Mapping[str, str]) -> str | None:
         """Why this broker could not run with `settings`; None if it could."""
         try:
             return self.tls.problem(configs_from(settings).tls)
@@ -494,17 +494,17 @@ class Broker:
         knows_rights = self._stored is not None and image.offset >= self._stored.offset
         if self._services is not None and (image.acls is not before.acls or knows_rights):  # also on a controller
             for services in filter(None, (self._services, self.member.services)):
-                services.authorizer = authorizer_of(self.configs.broker, self._image_of_rights(image))
-        if self._holds_back:
+                services.authorizer = authorizer_of(self.configs.broker, self._acl_image(image))
+        if self._catching_up:
             return
         self.live.image_changed(image)
         if self._services is not None and image.quotas is not before.quotas:
-            self._connections.limit_clients(image.quotas)
+            self._connections.apply_quotas(image.quotas)
         self.groups.on_image(image, before)
         self.transactions.on_image(image)
         self.replicas.apply(image, before)
 
-    def _image_of_rights(self, image: ClusterImage) -> ClusterImage:
+    def _acl_image(self, image: ClusterImage) -> ClusterImage:
         """The image whose ACLs apply: the one on disk, until the committed one has caught up with it.
 
         Controllers listen before they know what is committed, and without ACLs they might allow everything.
@@ -533,19 +533,21 @@ class Broker:
             self.failed.set()
             return
         log.error("continuing with the log directories %s", ", ".join(each.path for each in left))
-        self.member.life.offline.append(directory.id)
+        self.member.lifecycle.offline.append(directory.id)
         if self.controller.writer.active:
             self._soon(
-                lambda: self.controller.keep_directories(self.directories.online_ids).then(_warn_on_failure("online"))
+                lambda: self.controller.set_online_directories(self.directories.online_ids).then(
+                    _warn_on_failure("online")
+                )
             )
         else:
-            self.member.life.hurry()
+            self.member.lifecycle.run_now()
 
     def _tick(self, now_ms: int) -> None:
         self.controller.tick()
         self._placements.tick(now_ms)
         self.directories.tick(now_ms)
-        self._look_at_room(now_ms)
+        self._check_disk_space(now_ms)
         nodes = {*self.controller.image.brokers, *self.controller.quorum.voters.ids}
         for directory in self._opened:
             if directory.writer.durable_rounds.inline_policy is not None:
@@ -554,17 +556,17 @@ class Broker:
             self._housekeeping_due_ms = now_ms + HOUSEKEEPING_MS
             self.directories.housekeeping()
 
-    def _look_at_room(self, now_ms: int) -> None:
-        full_disks = sum(directory.reserve.given_up for directory in self.directories.online)
-        if full_disks and not self._holds_back:
-            self._aside.look(self.controller.image, full_disks, now_ms)
+    def _check_disk_space(self, now_ms: int) -> None:
+        full_disks = sum(directory.reserve.released for directory in self.directories.online)
+        if full_disks and not self._catching_up:
+            self._disk_full_fencing.evaluate(self.controller.image, full_disks, now_ms)
         else:
-            self._aside.has_room()
-        self.member.life.stand_aside(self._aside.wanted)
+            self._disk_full_fencing.reset()
+        self.member.lifecycle.request_fencing(self._disk_full_fencing.wanted)
 
     def _is_on_full_disk(self, topic: str, index: int) -> bool:
-        home = self.directories.home(topic, index)
-        return home is not None and home.reserve.given_up
+        home = self.directories.directory_of(topic, index)
+        return home is not None and home.reserve.released
 
     def state(self) -> dict[str, object]:
         """Diagnostics for a bug report that the Kafka protocol does not expose."""
@@ -591,11 +593,11 @@ class Broker:
             directory.shut_down(self.controller.broker_epoch if keep else None).then(flushed)
         return closing
 
-    async def _hand_over(self, allowed_ms: int) -> None:
+    async def _controlled_shutdown(self, allowed_ms: int) -> None:
         """Controlled shutdown: move this broker's leaderships to other brokers, if there are any."""
-        life = self.member.life
+        life = self.member.lifecycle
         if self.configs.cluster.controlled_shutdown_enable:
-            life.leave()
+            life.begin_controlled_shutdown()
             released = asyncio.ensure_future(settled(life.released))
             left_ms = allowed_ms
             while not released.done() and left_ms > 0:
@@ -618,7 +620,7 @@ class Broker:
         """
         allowed_ms = self.configs.broker.shutdown_timeout_ms
         deadline_ms = self._clock.monotonic_ms() + allowed_ms
-        await self._hand_over(allowed_ms // 2)
+        await self._controlled_shutdown(allowed_ms // 2)
         self.controller.quorum.retire()
         if self._ticker is not None:
             self._ticker.stop()
@@ -627,7 +629,7 @@ class Broker:
         await self._cleaner_process.wait_ended()
         self._stop_listening()
         self._connections.quiesce()
-        while self.replicas.waiting or self._connections.has_unsent_answers or self.moves.swapping:
+        while self.replicas.waiting or self._connections.has_unsent_responses or self.moves.swapping:
             if self._clock.monotonic_ms() >= deadline_ms - allowed_ms // 2:
                 break
             await asyncio.sleep(DRAIN_STEP_S)
@@ -649,7 +651,7 @@ class Broker:
             log.error("the flush did not finish in time: the next start will recover the logs")
             return False  # a hung disk would block closing the workers; their threads end with the process
         await self._recoder.ended()
-        self._give_back()
+        self._release_resources()
         return clean
 
 

@@ -44,10 +44,10 @@ class Member(Protocol):
         """Bytes of its responses in memory."""
 
     @property
-    def has_unsent_answers(self) -> bool:
+    def has_unsent_responses(self) -> bool:
         """Whether completed responses are still unsent."""
 
-    def overdue(self, now_ms: int) -> str:
+    def timeout_reason(self, now_ms: int) -> str:
         """Why it has timed out; empty if it has not."""
 
     def quiesce(self) -> None:
@@ -78,14 +78,14 @@ class Connections:
         "_sessions",
         "_unchecked",
         "accepted",
-        "answer_bytes_max",
-        "answers_max",
         "cold_reads",
         "now_ms",
         "pool",
         "quiescing",
         "refused",
         "requests",
+        "response_bytes_max",
+        "responses_max",
         "send_budget",
         "services",
         "table",
@@ -99,8 +99,8 @@ class Connections:
         self.pool = ReceivePool(Budget(config.receive_budget_bytes), config.socket_request_max_bytes)
         self.send_budget = Budget(config.send_budget_bytes)
         self.send_budget.on_exceeded = self._budget_exceeded
-        self.answers_max = config.pipeline_max_answers
-        self.answer_bytes_max = config.pipeline_max_bytes
+        self.responses_max = config.pipeline_max_answers
+        self.response_bytes_max = config.pipeline_max_bytes
         self.now_ms = services.clock.monotonic_ms()
         self.quiescing = False  # shutting down: no new requests are processed
         self._client_quotas = quotas
@@ -164,14 +164,14 @@ class Connections:
         quotas = self.services.quotas
         if quotas is not None and not quotas.may_connect(host, self.services.clock.monotonic_ms()):
             self.refused += 1
-            self._log_refused(host, "its connection_creation_rate quota is exceeded")
+            self._log_rejected(host, "its connection_creation_rate quota is exceeded")
             return False
         scarce = not descriptors.admits_connection(
             self._descriptor_limit, descriptor, len(self._sessions), config.reserved_descriptors
         )
         if scarce or len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
             self.refused += 1
-            self._log_refused(
+            self._log_rejected(
                 host,
                 "few file descriptors are left (see ulimit -n)"
                 if scarce
@@ -190,14 +190,14 @@ class Connections:
             return 0
         return self._client_quotas.connected(max(limit, 1), self.services.clock.monotonic_ms())
 
-    def limit_clients(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
+    def apply_quotas(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
         """Apply new client quotas."""
-        there = self._client_quotas.take_over(quotas)
+        there = self._client_quotas.update(quotas)
         self.services.quotas = self._client_quotas if there else None
 
     def serialize_requests(self, wanted: bool) -> None:
         """Whether a connection's next request waits for the previous response, as it always does in Kafka."""
-        self.answers_max = 0 if wanted else self.services.config.pipeline_max_answers
+        self.responses_max = 0 if wanted else self.services.config.pipeline_max_answers
 
     def remove(self, session: Member) -> None:
         """Unregister a closed connection."""
@@ -208,7 +208,7 @@ class Connections:
         else:
             del self._by_host[session.peer_host]
 
-    def _log_refused(self, host: str, why: str) -> None:
+    def _log_rejected(self, host: str, why: str) -> None:
         if self.now_ms >= self._refusal_log_due_ms:
             self._refusal_log_due_ms = self.now_ms + REFUSAL_LOG_INTERVAL_MS
             log.warning("rejected a connection from %s: %d are open, %s", host, len(self._sessions), why)
@@ -219,9 +219,9 @@ class Connections:
         """Unsent responses exceed the send budget: free memory after this loop iteration."""
         if not self._relieving:
             self._relieving = True
-            self.services.loop.call_soon(self._relieve)
+            self.services.loop.call_soon(self._drop_largest)
 
-    def _relieve(self) -> None:
+    def _drop_largest(self) -> None:
         """Drop the connections that hold the most memory, so that the others can continue."""
         self._relieving = False
         while self.send_budget.exceeded and self._sessions:
@@ -246,7 +246,7 @@ class Connections:
             self._unchecked = list(self._sessions)
         for _ in range(min(len(self._unchecked), max(CHECKED_PER_TICK_MIN, len(self._sessions) // TICKS_PER_SWEEP))):
             session = self._unchecked.pop()
-            why = session.overdue(now_ms) if session in self._sessions else ""
+            why = session.timeout_reason(now_ms) if session in self._sessions else ""
             if why:
                 log.info("closing %s: %s", session.peer_host, why)
                 session.close()
@@ -260,8 +260,8 @@ class Connections:
             session.quiesce()
 
     @property
-    def has_unsent_answers(self) -> bool:
-        return any(session.has_unsent_answers for session in self._sessions)
+    def has_unsent_responses(self) -> bool:
+        return any(session.has_unsent_responses for session in self._sessions)
 
     def close(self) -> None:
         for session in list(self._sessions):

@@ -65,7 +65,7 @@ class Context(Peer):
         return self.token_login or (self.authentication is not None and self.authentication.by_token)
 
     @property
-    def at_controller(self) -> bool:
+    def on_controller_listener(self) -> bool:
         """Whether the request arrived on a controller listener."""
         return self.services.of_clients is not None
 
@@ -90,7 +90,7 @@ class Context(Peer):
         return self.services.groups
 
     @property
-    def who(self) -> Who:
+    def quota_identity(self) -> Who:
         """The user name and client id, for quotas."""
         return self.principal.partition(":")[2], (self.client_id or "")[:CLIENT_ID_MAX]
 
@@ -111,7 +111,7 @@ class Context(Peer):
         quotas = self.services.quotas
         if quotas is None:
             return MutationQuota(None, 0, 0, strict=strict)
-        return quotas.mutations(self.who, self.clock.monotonic_ms(), strict=strict)
+        return quotas.mutations(self.quota_identity, self.clock.monotonic_ms(), strict=strict)
 
     def leader_of(self, topic: str, topic_id: bytes, index: int) -> tuple[int, int]:
         """A partition's committed leader and leader epoch. The topic is given by name, or else by id."""
@@ -144,7 +144,7 @@ class Context(Peer):
         serving = [node for id in sorted(brokers) if not brokers[id].fenced for node in self.nodes(id)]
         return serving or self.nodes(self.services.config.node_id)
 
-    def why_not_here(self, topic: str, index: int) -> ErrorCode:
+    def not_leader_error(self, topic: str, index: int) -> ErrorCode:
         """The error code for a partition that this broker does not lead."""
         known = self.services.replicas.by_name.get(topic)
         there = known is not None and 0 <= index < len(known)

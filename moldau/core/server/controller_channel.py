@@ -74,11 +74,11 @@ class Channel:
         if active is None:
             again()
         elif isinstance(active, Here):
-            self._later(0, lambda: self._decide_here(request, heard))
+            self._later(0, lambda: self._handle_locally(request, heard))
         else:
             self._links.send(active, request, heard, left_ms, self._purpose)
 
-    def _decide_here(self, request: Any, heard: Callable[[Outcome], None]) -> None:
+    def _handle_locally(self, request: Any, heard: Callable[[Outcome], None]) -> None:
         answer = self._controllers.handle(request)
         if isinstance(answer, Pending):
             answer.then(heard)

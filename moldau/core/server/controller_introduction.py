@@ -30,25 +30,25 @@ class ControllerIntroduction:
         self._channel = channel
         self._later = later
         self._is_alone = is_alone
-        self._under_way = False
+        self._in_flight = False
         self._known = False
 
     def image_changed(self, image: ClusterImage, _before: ClusterImage) -> None:
         found = image.kept.get(("controller", self._request.controller_id))
         self._known = found is not None and found.incarnation_id == self._request.incarnation_id
-        self._introduce()
+        self._register()
 
-    def _introduce(self) -> None:
-        if self._known or self._under_way or self._is_alone():
+    def _register(self) -> None:
+        if self._known or self._in_flight or self._is_alone():
             return
-        self._under_way = True
-        self._channel.ask(self._request, self._heard, WAIT_MS)
+        self._in_flight = True
+        self._channel.ask(self._request, self._on_response, WAIT_MS)
 
-    def _heard(self, outcome: Any) -> None:
+    def _on_response(self, outcome: Any) -> None:
         failed = isinstance(outcome, LinkFailure) or outcome.error_code
         self._later(AGAIN_MS if failed else WAIT_MS, self._again)
 
     def _again(self) -> None:
         """Retry if still needed. Delayed even after a success, because the metadata arrives after the response."""
-        self._under_way = False
-        self._introduce()
+        self._in_flight = False
+        self._register()

@@ -119,7 +119,7 @@ def ignored(alteration: Alteration, options: Mapping[str, Option]) -> list[str]:
         if op in (Op.DELETE, Op.SUBTRACT) or text is None or key in RATES:
             continue
         if option is not None:
-            found += [f"{key}: has no effect in this release"] * option.asks_in_vain(text)
+            found += [f"{key}: has no effect in this release"] * option.has_no_effect(text)
         elif kafka_keys.is_kafkas(key):
             found.append(f"{key}: {kafka_keys.reason(key)}")
         else:

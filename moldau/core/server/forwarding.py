@@ -49,7 +49,7 @@ def forward(table: Table) -> None:
     """Wrap the handlers of forwarded APIs. Call after adding guards and audit, which run on the controller."""
     for key, api in table.apis.items():
         if api.forwarded and key not in PARTLY_HERE:
-            table.put_handler(key, forwarded(api, table.handler(key)))
+            table.set_handler(key, forwarded(api, table.handler(key)))
 
 
 def forwarded(api: Api, here: Handler) -> Handler:

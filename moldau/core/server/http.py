@@ -146,7 +146,7 @@ class HttpConnection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._ready = True
         if self._pieces is not None and self._next is None and self._waiting is None:
-            self._go_on()
+            self._continue()
 
     def abort(self) -> None:
         self._transport.abort()
@@ -188,9 +188,9 @@ class HttpConnection(asyncio.Protocol):
         self._chunked = chunked
         self._pieces = page.body
         self._server.long_pages += 1
-        self._go_on()
+        self._continue()
 
-    def _go_on(self) -> None:
+    def _continue(self) -> None:
         """Generate the response for one time slice, then yield to the loop."""
         self._next = None
         pieces = self._pieces
@@ -225,12 +225,12 @@ class HttpConnection(asyncio.Protocol):
         elif self._waiting is not None:
             self._waiting.then(self._waited)
         elif self._ready:
-            self._next = self._server.loop.call_later(PAUSE_S, self._go_on)
+            self._next = self._server.loop.call_later(PAUSE_S, self._continue)
 
     def _waited(self, _value: Any) -> None:
         self._waiting = None
         if self._ready:
-            self._next = self._server.loop.call_soon(self._go_on)
+            self._next = self._server.loop.call_soon(self._continue)
 
     def _end_pieces(self) -> None:
         if self._waiting is not None:

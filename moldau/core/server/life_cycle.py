@@ -58,7 +58,7 @@ class LifeCycle:
         self.on_epoch: Callable[[int], None] = _nobody  # called after each registration
         self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
         self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
-        self.forgotten: Callable[[], bool] = _never  # this broker was unregistered
+        self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
         self.predecessor: Callable[[], int] = _no_epoch  # epoch of a dead incarnation that is still registered
         self.registered: Pending[bool] = Pending()
         self.caught_up: Pending[bool] = Pending()
@@ -76,7 +76,7 @@ class LifeCycle:
         self._alone = alone
         self._ready = False
         self._aside = False
-        self._under_way = False
+        self._in_flight = False
         self._hurry = False
         self._problem = ""  # why the last request failed
         self._reported = -1  # epoch of the dead incarnation that was reported to the controller
@@ -88,7 +88,7 @@ class LifeCycle:
         """Send the registration, retrying until a controller accepts it."""
         self._registration = registration
         self._registers = True
-        self._communicate()
+        self._send_next()
 
     def resume(self, epoch: int, registration: BrokerRegistrationRequest | None = None) -> None:
         """Start in RUNNING: this node's own controller has already registered and unfenced the broker."""
@@ -99,25 +99,25 @@ class LifeCycle:
         self.registered.complete(True)
         self.caught_up.complete(True)
         self.unfenced.complete(True)
-        self._plan(self._interval_ms)
+        self._schedule(self._interval_ms)
 
     def ready(self) -> None:
         """Ask to be unfenced: the broker can serve clients."""
         self._ready = True
-        self.hurry()
+        self.run_now()
 
-    def stand_aside(self, aside: bool) -> None:
+    def request_fencing(self, aside: bool) -> None:
         """Ask to be fenced while running, or withdraw that request."""
         aside = aside and self.state is State.RUNNING  # startup waits for unfencing; shutdown has its own handover
         if aside != self._aside:
             self._aside = aside
-            self.hurry()
+            self.run_now()
 
-    def leave(self) -> None:
+    def begin_controlled_shutdown(self) -> None:
         """Begin a controlled shutdown. `released` completes when the leaderships have moved."""
         if self.state is State.RUNNING and not self._is_alone():
             self.state = State.PENDING_CONTROLLED_SHUTDOWN
-            self.hurry()
+            self.run_now()
         else:
             self.stop()
 
@@ -127,22 +127,22 @@ class LifeCycle:
         self._turn += 1
         self.released.complete(True)
 
-    def hurry(self) -> None:
+    def run_now(self) -> None:
         """Send the next heartbeat as soon as possible."""
-        if self._under_way:
+        if self._in_flight:
             self._hurry = True
         else:
-            self._communicate()
+            self._send_next()
 
     # -- heartbeats
 
-    def _plan(self, wait_ms: int) -> None:
+    def _schedule(self, wait_ms: int) -> None:
         self._turn += 1
         turn = self._turn
         if self._hurry:
             self._hurry = False
             wait_ms = 0
-        self._later(wait_ms, lambda: self._communicate() if turn == self._turn else None)
+        self._later(wait_ms, lambda: self._send_next() if turn == self._turn else None)
 
     def _is_alone(self) -> bool:
         """Once another node has joined, heartbeats are never skipped again."""
@@ -150,16 +150,16 @@ class LifeCycle:
             self._alone = _never
         return self._alone()
 
-    def _communicate(self) -> None:
+    def _send_next(self) -> None:
         introduced = self.epoch >= 0 or self._registration is not None
-        if self._under_way or self.state is State.SHUTTING_DOWN or not introduced:
+        if self._in_flight or self.state is State.SHUTTING_DOWN or not introduced:
             return
         if self.epoch >= 0 and self._is_alone():
-            self._plan(self._interval_ms)
+            self._schedule(self._interval_ms)
             return
-        self._under_way = True
+        self._in_flight = True
         if self._registers and self._registration is not None:
-            self._channel.ask(self._registration, self._heard_registration, self._interval_ms)
+            self._channel.ask(self._registration, self._on_registration_response, self._interval_ms)
             return
         request = BrokerHeartbeatRequest(
             broker_id=self._broker_id,
@@ -170,21 +170,21 @@ class LifeCycle:
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
         )
-        self._channel.ask(request, self._heard_heartbeat, self._interval_ms)
+        self._channel.ask(request, self._on_heartbeat_response, self._interval_ms)
 
-    def _heard_registration(self, outcome: Any) -> None:
-        self._under_way = False
+    def _on_registration_response(self, outcome: Any) -> None:
+        self._in_flight = False
         if self._failed("register", outcome):
             self._hurry = False
             if not self._report_predecessor(outcome):
-                self._plan(min(REGISTER_AGAIN_MS, self._interval_ms))
+                self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms))
             return
         self._registers = False
         self.epoch = outcome.broker_epoch
         log.info("registered as broker %d with epoch %d", self._broker_id, self.epoch)
         self.on_epoch(self.epoch)
         self.registered.complete(True)
-        self._plan(0)
+        self._schedule(0)
 
     def _report_predecessor(self, outcome: Any) -> bool:
         """Ask the controller, once, to fence this broker's dead incarnation, so that its leaderships move.
@@ -197,56 +197,56 @@ class LifeCycle:
         if epoch in (-1, self._reported):
             return False
         self._reported = epoch
-        self._under_way = True
+        self._in_flight = True
         request = BrokerHeartbeatRequest(self._broker_id, epoch, self._metadata_offset(), want_fence=True)
-        self._channel.ask(request, self._heard_of_predecessor, self._interval_ms)
+        self._channel.ask(request, self._on_predecessor_response, self._interval_ms)
         return True
 
-    def _heard_of_predecessor(self, _outcome: Any) -> None:
-        self._under_way = False
-        self._plan(min(REGISTER_AGAIN_MS, self._interval_ms))
+    def _on_predecessor_response(self, _outcome: Any) -> None:
+        self._in_flight = False
+        self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms))
 
-    def _heard_heartbeat(self, outcome: Any) -> None:
-        self._under_way = False
+    def _on_heartbeat_response(self, outcome: Any) -> None:
+        self._in_flight = False
         if self._failed("send a heartbeat", outcome):
             self._hurry = False
             if not isinstance(outcome, LinkFailure) and outcome.error_code == ErrorCode.STALE_BROKER_EPOCH:
-                self._look_for_registration()
-            self._plan(min(REGISTER_AGAIN_MS, self._interval_ms))
+                self._check_registration()
+            self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms))
             return
         if self.state is State.STARTING:
             if outcome.is_caught_up:
                 self.state = State.RECOVERY
                 self.caught_up.complete(True)
-            self._plan(CATCH_UP_MS)
+            self._schedule(CATCH_UP_MS)
         elif self.state is State.RECOVERY:
             if not outcome.is_fenced:
                 self.state = State.RUNNING
                 self.unfenced.complete(True)
-            self._plan(CATCH_UP_MS if self._ready and self.state is State.RECOVERY else self._interval_ms)
+            self._schedule(CATCH_UP_MS if self._ready and self.state is State.RECOVERY else self._interval_ms)
         elif self.state is State.PENDING_CONTROLLED_SHUTDOWN:
             if outcome.should_shut_down:
                 self.stop()
             else:
-                self._plan(RELEASE_MS)
+                self._schedule(RELEASE_MS)
         else:
             waits = outcome.is_fenced and not self._aside
-            self._plan(min(REGISTER_AGAIN_MS, self._interval_ms) if waits else self._interval_ms)
+            self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms) if waits else self._interval_ms)
 
-    def _look_for_registration(self) -> None:
+    def _check_registration(self) -> None:
         """Register again if this process's registration was replaced, or removed by an operator.
 
         It is replaced if a dead incarnation's request arrives late, possibly followed by a retry of ours whose response
         is lost. The controller never replaces a broker that sends heartbeats: that would be two nodes with one id.
         """
-        if self.state is State.PENDING_CONTROLLED_SHUTDOWN and self.forgotten():
+        if self.state is State.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
             self.stop()  # it has nothing to hand over
         elif self._registration is None or self._registers:
             return
         elif self.replaced():
             log.warning("the registration of broker %d was replaced: registering again", self._broker_id)
             self._registers = True
-        elif self.forgotten():
+        elif self.is_unregistered():
             log.warning("broker %d was unregistered while running: registering again", self._broker_id)
             self._registers = True
 

@@ -63,7 +63,7 @@ class MarkerWriter:
         """Write a marker to a partition on any broker. Completes with NONE once it is committed."""
         partition = self._image().partition(*where)
         if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
-            return self.write_here(where, marker)
+            return self.write_local(where, marker)
         sent = _Sent(where, marker, Pending())
         self._waiting.setdefault(partition.leader, []).append(sent)
         self._send(partition.leader)
@@ -90,7 +90,7 @@ class MarkerWriter:
 
         peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
 
-    def write_here(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
+    def write_local(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
         """Write a marker to a partition that this broker leads."""
         written: Pending[ErrorCode] = Pending()
         topic, index = where

@@ -56,7 +56,7 @@ class Member:
         self._ctx: Context | None = None
         self.table = Table(ListenerKind.CONTROLLER)
         self.services: Services | None = None  # for the controller listeners
-        self.life = LifeCycle(
+        self.lifecycle = LifeCycle(
             configs.broker.node_id,
             self.channel("heartbeat"),
             self._later,
@@ -64,14 +64,14 @@ class Member:
             configs.cluster.heartbeat_interval_ms,
             self._is_alone,
         )
-        self.life.on_epoch = self._registered
-        self.life.hint = lambda: hint_to_join(controller.image)
-        self.life.replaced = self._is_replaced
-        self.life.forgotten = self._is_forgotten
-        self.life.predecessor = self._predecessor
+        self.lifecycle.on_epoch = self._registered
+        self.lifecycle.hint = lambda: hint_to_join(controller.image)
+        self.lifecycle.replaced = self._is_replaced
+        self.lifecycle.is_unregistered = self._is_unregistered
+        self.lifecycle.predecessor = self._predecessor
         self._incarnation_id = b""  # set with the broker's registration request
         self._directories: frozenset[bytes] = frozenset()  # likewise
-        self._said_why = False  # the warning about not becoming a voter was logged
+        self._vote_warning_logged = False  # the warning about not becoming a voter was logged
         controller.quorum.may_join = self._may_vote
 
     def channel(self, purpose: str) -> Channel:
@@ -90,12 +90,14 @@ class Member:
 
     def _is_replaced(self) -> bool:
         known = self._controller.image.brokers.get(self._configs.broker.node_id)
-        return known is not None and (known.incarnation_id != self._incarnation_id or known.epoch > self.life.epoch)
+        return known is not None and (
+            known.incarnation_id != self._incarnation_id or known.epoch > self.lifecycle.epoch
+        )
 
-    def _is_forgotten(self) -> bool:
+    def _is_unregistered(self) -> bool:
         """Whether this broker was unregistered. False while the image is older than its registration."""
         image = self._controller.image
-        return image.offset >= self.life.epoch >= 0 and self._configs.broker.node_id not in image.brokers
+        return image.offset >= self.lifecycle.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
         """The epoch of a dead incarnation of this broker that still shares an ISR with other brokers, or -1.
@@ -113,11 +115,11 @@ class Member:
         """Whether this node may become a voter: it supports the cluster's features and its broker is registered."""
         levels = self._controller.image.features
         if unserved(levels):
-            if not self._said_why:
+            if not self._vote_warning_logged:
                 log.warning("this controller cannot become a voter%s", hint_to_join(self._controller.image))
-            self._said_why = True
+            self._vote_warning_logged = True
             return False
-        registered = self.life.epoch >= 0 or BROKER not in self._configs.broker.process_roles
+        registered = self.lifecycle.epoch >= 0 or BROKER not in self._configs.broker.process_roles
         return registered and METADATA_VERSION in levels
 
     def _registered(self, epoch: int) -> None:
@@ -147,7 +149,7 @@ class Member:
     def _handle(self, request: Any) -> Any:
         """Handle one of this node's own requests directly, without authorization."""
         key = schema_of(type(request)).key
-        return self.table.own_handler(key)(self._ctx, request, self.table.apis[key].max_version)
+        return self.table.unwrapped_handler(key)(self._ctx, request, self.table.apis[key].max_version)
 
     def watch_brokers(self) -> None:
         """Let this node's controller probe and fence unresponsive brokers."""
@@ -157,9 +159,9 @@ class Member:
         host = next((each.host for each in known if each.name == listener), known[0].host)
         membership.own_id = config.node_id
         membership.defer = self._loop.call_soon
-        membership.evidence = Evidence(self._links, listener, host or "localhost", membership.fence)
+        membership.liveness_probe = Evidence(self._links, listener, host or "localhost", membership.fence)
 
-    def introduce_controller(self, incarnation_id: bytes) -> None:
+    def register_controller(self, incarnation_id: bytes) -> None:
         """Register this node's controller with the active one, unless it is the only node."""
         config = self._configs.broker
         if CONTROLLER not in config.process_roles:
@@ -176,7 +178,7 @@ class Member:
         introduction = ControllerIntroduction(request, self.channel("introduction"), self._later, self._is_alone)
         self._controller.on_image.append(introduction.image_changed)
 
-    def answer_itself(self, services: Services) -> None:
+    def enable_local_requests(self, services: Services) -> None:
         """Start handling this node's requests to its own controller, even without a controller listener.
 
         Client quotas do not apply to nodes.
@@ -195,7 +197,9 @@ class Member:
 
     # -- the broker
 
-    def introduce(self, registration: Registration, cluster_id: str, previous_epoch: int) -> BrokerRegistrationRequest:
+    def registration_request(
+        self, registration: Registration, cluster_id: str, previous_epoch: int
+    ) -> BrokerRegistrationRequest:
         """Build this broker's registration request. `previous_epoch`: from a clean shutdown, or -1."""
         self._incarnation_id = registration.incarnation_id
         self._directories = frozenset(registration.directories)

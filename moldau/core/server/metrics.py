@@ -72,7 +72,7 @@ class Exporter:
     """`partitions_max` limits the per-partition series; `sees` filters topic and group names."""
 
     def __init__(self, sources: Sources, partitions_max: int, sees: Sees = _everything) -> None:
-        self._from = sources
+        self._sources = sources
         self._partitions_max = partitions_max
         self._sees = sees
         self._gone = Gone()
@@ -90,7 +90,7 @@ class Exporter:
         gone.batches += log.appended_batches
         for code, count in partition.failures.items():
             gone.failures[code] = gone.failures.get(code, 0) + count
-        fetches = self._from.connections.table.counts.get(FETCH)
+        fetches = self._sources.connections.table.counts.get(FETCH)
         if isinstance(fetches, FetchCounts):
             fetches.forget(partition.topic)
             fetches.forget(partition.topic_id)
@@ -101,7 +101,7 @@ class Exporter:
         led: list[Led] = []
         yield from self._look_up(led)
         hidden: set[str] = set()
-        for some in in_parts(list(self._from.services.replicas.by_name)):
+        for some in in_parts(list(self._sources.services.replicas.by_name)):
             hidden.update(name for name in some if not self._sees(Resource.TOPIC, name))
             yield ""
         yield from self._topics([partition for partition, _ in led], hidden)
@@ -109,7 +109,7 @@ class Exporter:
         left_out = max(0, len(led) - self._partitions_max)
         yield from partition_lines(led[: self._partitions_max])
         yield from append_key_lines(led[: self._partitions_max])
-        services = self._from.services
+        services = self._sources.services
         groups = metrics_groups.Groups(
             services.groups,
             services.replicas,
@@ -125,20 +125,20 @@ class Exporter:
         yield from clients.pieces()
         yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out)
         yield from self._transactions()
-        yield from self._from.disk.pieces()
-        yield from self._from.process.pieces()
+        yield from self._sources.disk.pieces()
+        yield from self._sources.process.pieces()
         yield from self.more()
 
     # -- the broker
 
     def _transactions(self) -> Iterator[str]:
-        coordinator = self._from.services.transactions
+        coordinator = self._sources.services.transactions
         yield names.TRANSACTIONS.head()
         yield "".join(names.TRANSACTIONS.line(count, state) for state, count in coordinator.counts().items())
-        yield names.TRANSACTION_ENDS.alone(coordinator.ends_under_way)
+        yield names.TRANSACTION_ENDS.alone(coordinator.pending_marker_count)
 
     def _broker(self) -> Iterator[str]:
-        controller = self._from.services.controller
+        controller = self._sources.services.controller
         image = controller.image
         live = len(image.live_brokers())
         quorum = controller.quorum
@@ -147,14 +147,14 @@ class Exporter:
         metric = names.BROKER_INFO
         places = [(each.id, place) for each in image.live_brokers() for place in list(each.endpoints.values())[:1]]
         yield metric.head() + "".join(metric.line(1, id, f"{place.host}:{place.port}") for id, place in places)
-        yield names.BROKER_STATE.alone(STOPPING if self._from.stopping() else RUNNING)
+        yield names.BROKER_STATE.alone(STOPPING if self._sources.stopping() else RUNNING)
         yield names.ACTIVE_CONTROLLERS.alone(int(quorum.leading))
         yield names.ACTIVE_BROKERS.alone(live)
         yield names.FENCED_BROKERS.alone(len(image.brokers) - live)
         yield names.GLOBAL_TOPICS.alone(len(topics))
         yield names.GLOBAL_PARTITIONS.alone(sum(len(topic.partitions) for topic in topics))
         yield names.UNCLEAN_ELECTIONS.alone(controller.writer.unclean_elections)
-        peers = self._from.services.replicas.peers
+        peers = self._sources.services.replicas.peers
         yield names.ISR_SHRINKS.alone(0 if peers is None else peers.changes.shrinks)
         yield names.ISR_EXPANDS.alone(0 if peers is None else peers.changes.expansions)
         yield names.APPLIED.alone(image.offset)
@@ -168,12 +168,12 @@ class Exporter:
         yield names.RAFT_VOTE.alone(quorum.me.id if quorum.raft.role is Role.LEADER else quorum.raft.election.voted_id)
         yield names.RAFT_HIGH_WATERMARK.alone(quorum.high_watermark)
         yield names.RAFT_LOG_END.alone(quorum.end_offset)
-        now_ms = self._from.services.clock.monotonic_ms()
+        now_ms = self._sources.services.clock.monotonic_ms()
         yield names.RAFT_COMMIT_TIME.alone(round(quorum.commit_ms.average(now_ms), 3))
         yield names.RAFT_APPENDS.alone(round(quorum.appended.per_second(now_ms), 3))
 
     def _requests(self) -> Iterator[str]:
-        connections = self._from.connections
+        connections = self._sources.connections
         metric = names.CONNECTIONS
         listeners = connections.by_listener().items()
         yield metric.head() + "".join(metric.line(count, name) for name, count in sorted(listeners))
@@ -181,11 +181,11 @@ class Exporter:
         yield names.CONNECTIONS_REFUSED.alone(connections.refused)
         yield names.RECEIVE_BYTES.alone(connections.pool.budget.used)
         yield names.SEND_BYTES.alone(connections.send_budget.used)
-        trail = self._from.services.audit
+        trail = self._sources.services.audit
         yield names.AUDIT_EVENTS.alone(0 if trail is None else trail.events)
         yield names.AUDIT_LOST.alone(0 if trail is None else trail.lost)
         yield names.AUDIT_WAITING.alone(0 if trail is None else trail.waiting_bytes)
-        sessions = self._from.services.fetch_sessions
+        sessions = self._sources.services.fetch_sessions
         yield names.FETCH_SESSIONS.alone(len(sessions))
         yield names.FETCH_SESSION_PARTITIONS.alone(sessions.partitions)
         yield names.FETCH_SESSION_EVICTIONS.alone(sessions.evictions)
@@ -210,7 +210,7 @@ class Exporter:
             found = zip(QUANTILES, quantiles(counts.times, QUANTILES), strict=False)
             api = connections.table.apis[key].name
             yield "".join(metric.line(value, api, part) for part, value in found)
-        loop = self._from.loop
+        loop = self._sources.loop
         yield names.HANDLER_IDLE.alone(loop.idle)
         yield names.NETWORK_IDLE.alone(loop.idle)
         yield names.LOOP_BUSY.alone(loop.busy_s)
@@ -218,7 +218,7 @@ class Exporter:
 
     def _produce_errors(self) -> dict[int, int]:
         """Produce errors by code, including those of deleted and unknown partitions."""
-        replicas = self._from.services.replicas
+        replicas = self._sources.services.replicas
         total = dict(self._gone.failures)
         for failures in [replicas.failures, *(part.failures for part in replicas.all() if part.failures)]:
             for code, count in failures.items():
@@ -229,8 +229,8 @@ class Exporter:
 
     def _look_up(self, led: list[Led]) -> Iterator[str]:
         """Collect the partitions led here into `led`, and yield the partition health gauges."""
-        image = self._from.services.controller.image
-        partitions = self._from.services.replicas.all()
+        image = self._sources.services.controller.image
+        partitions = self._sources.services.replicas.all()
         behind = too_few = just_enough = offline = 0
         for some in in_parts(partitions):
             for partition in some:
@@ -246,7 +246,7 @@ class Exporter:
         offline += sum(
             state.leader == NO_LEADER for topic in image.topics_by_name.values() for state in topic.partitions
         )
-        yield names.PARTITION_COUNT.alone(len(led) + len(self._from.services.replicas.followed))
+        yield names.PARTITION_COUNT.alone(len(led) + len(self._sources.services.replicas.followed))
         yield names.LEADER_COUNT.alone(len(led))
         yield names.UNDER_REPLICATED.alone(behind)
         yield names.UNDER_MIN_ISR.alone(too_few)
@@ -259,7 +259,7 @@ class Exporter:
         for partition in partitions:
             topics.setdefault(partition.topic, []).append(partition)
         yield ""
-        gone, replicas = self._gone, self._from.services.replicas
+        gone, replicas = self._gone, self._sources.services.replicas
         appended: list[tuple[Metric, Callable[[Partition], int], int]] = [
             (names.BYTES_IN, lambda part: part.log.appended_bytes, gone.bytes_in),
             (names.MESSAGES_IN, lambda part: part.log.end_offset, gone.messages - self._messages_before),
@@ -282,7 +282,7 @@ class Exporter:
             yield "".join(f'{metric.name}{{topic="{topic}"}} {len(parts)}\n' for topic, parts in some)
 
     def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
-        counts = self._from.connections.table.counts.get(FETCH)
+        counts = self._sources.connections.table.counts.get(FETCH)
         if not isinstance(counts, FetchCounts):
             return
         found: list[tuple[str, TopicFetches]] = []

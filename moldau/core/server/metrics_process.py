@@ -30,7 +30,7 @@ class Process:
         self._pauses = Histogram(PAUSE_BOUNDS_US, per_s=1_000_000)
         self._paused_ns = 0
 
-    def watch_garbage(self) -> None:
+    def watch_gc(self) -> None:
         """Start timing garbage collector pauses."""
         gc.callbacks.append(self._collecting)
 

@@ -68,7 +68,7 @@ def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> Ve
         option.parse(value)
     except ConfigError as error:
         return Verdict(key, value, WRONG, str(error))
-    if option.asks_in_vain(value):
+    if option.has_no_effect(value):
         return Verdict(key, value, KEPT, "has no effect in this release")
     return Verdict(key, value, ACTED_ON, note)
 

@@ -77,7 +77,7 @@ class Monitoring:
         """Open the HTTP listener. Raises OSError."""
         port = await self._http.listen(endpoint.host, endpoint.port)
         self.endpoint = endpoint._replace(port=port)
-        self._process.watch_garbage()
+        self._process.watch_gc()
 
     def watch_cleaner(self, stats: CleanerStats) -> None:
         """Also export compaction metrics."""

@@ -61,7 +61,7 @@ def open_directories(
             _open(directory, problems.get(path, ""), needed=path == metadata_path)
         if not directories.online:
             raise StorageError("no log dir can be used: " + "; ".join(each.problem for each in directories.all))
-        directories.check_doubles()
+        directories.check_duplicates()
     except StorageError:
         for directory in made.values():
             directory.close()
@@ -118,4 +118,4 @@ def _open(directory: LogDirectory, problem: str, *, needed: bool) -> None:
                 raise
             problem = str(error)
     if problem:
-        directory.lose(problem)
+        directory.mark_offline(problem)

@@ -32,13 +32,13 @@ class Placements:
         self._assign = assign
         self._soon = soon
         self._now_ms = now_ms
-        self._untold: dict[tuple[bytes, int], bytes] = {}
-        self._under_way = False
+        self._unsent: dict[tuple[bytes, int], bytes] = {}
+        self._in_flight = False
         self._retry_at_ms: int | None = None
 
-    def tell(self, placed: Placed) -> None:
+    def report(self, placed: Placed) -> None:
         """Queue new or changed assignments."""
-        self._untold.update(placed)
+        self._unsent.update(placed)
         self._send_soon()
 
     def tick(self, now_ms: int) -> None:
@@ -48,19 +48,19 @@ class Placements:
             self._send_soon()
 
     def _send_soon(self) -> None:
-        if self._untold and not self._under_way and self._retry_at_ms is None:
-            self._under_way = True
+        if self._unsent and not self._in_flight and self._retry_at_ms is None:
+            self._in_flight = True
             self._soon(self._send)
 
     def _send(self) -> None:
-        placed, self._untold = self._untold, {}
+        placed, self._unsent = self._unsent, {}
 
         def answered(outcome: Refusal | bool) -> None:
-            self._under_way = False
+            self._in_flight = False
             if isinstance(outcome, Refusal):
                 why = outcome.message or outcome.code.name
                 log.warning("cannot record log directory assignments in the metadata, trying again: %s", why)
-                self._untold = {**placed, **self._untold}
+                self._unsent = {**placed, **self._unsent}
                 self._retry_at_ms = self._now_ms() + RETRY_MS
             self._send_soon()
 

@@ -67,7 +67,7 @@ class WindowedRate:
         self._window[1] += amount
         self._sum += amount
 
-    def spares(self, amount: float, limit: float, lately_ms: int) -> bool:
+    def record_if_below(self, amount: float, limit: float, lately_ms: int) -> bool:
         """Fast path: record the amount and return True if the rate certainly stays below the limit.
 
         `lately_ms` may be slightly stale: this far below the limit, counting into the previous window does no harm.

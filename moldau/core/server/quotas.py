@@ -69,7 +69,7 @@ class Client:
     Valid while `epoch` matches the quota manager's, and the principal and client id are unchanged.
     """
 
-    __slots__ = ("_clock", "_meters", "_quotas", "client_id", "epoch", "principal", "who")
+    __slots__ = ("_clock", "_meters", "_quotas", "client_id", "epoch", "principal", "quota_identity")
 
     def __init__(self, quotas: ClientQuotas, clock: Clock, principal: str, client_id: str | None) -> None:
         self._quotas = quotas
@@ -78,7 +78,7 @@ class Client:
         self.epoch = quotas.epoch
         self.principal = principal
         self.client_id = client_id
-        self.who = principal.partition(":")[2], client_id or ""
+        self.quota_identity = principal.partition(":")[2], client_id or ""
 
     def begin(self, request: Any, size: int, lately_ms: int) -> Begun | None:
         """Called before handling a request of `size` bytes. Returns None if no further accounting is needed.
@@ -90,7 +90,7 @@ class Client:
         if type(request) is SingleBatch or type(request) is ProduceRequest:
             meters = self._meters
             found = meters[PRODUCE] if PRODUCE in meters else self._find(PRODUCE)
-            if found is not None and not found[1].spares(size, found[0], lately_ms):
+            if found is not None and not found[1].record_if_below(size, found[0], lately_ms):
                 now_ms = self._clock.monotonic_ms()
                 held_ms = found[1].use(size, found[0], now_ms)
                 if held_ms:
@@ -98,7 +98,7 @@ class Client:
             if not held_ms and not self._quotas.timing:
                 return None
         elif type(request) is FetchRequest or type(request) is SingleFetch:
-            readable = self._quotas.readable(self.who)
+            readable = self._quotas.max_fetch_bytes(self.quota_identity)
             if readable is not None:
                 request.max_bytes = min(request.max_bytes, readable)
             elif not self._quotas.timing:
@@ -107,7 +107,7 @@ class Client:
                 request.metered = True
         return held_ms, perf_counter_ns()
 
-    def decided(self, held_ms: int, took_ns: int) -> int:
+    def record_request_time(self, held_ms: int, took_ns: int) -> int:
         """Charge the handling time of a request and return the throttle time."""
         found = self._find(REQUEST) if self._quotas.timing else None
         if found is None:
@@ -121,7 +121,7 @@ class Client:
 
     def _find(self, key: str) -> Metered | None:
         if key not in self._meters:
-            self._meters[key] = self._quotas.metered(key, self.who, self._clock.monotonic_ms())
+            self._meters[key] = self._quotas.metered(key, self.quota_identity, self._clock.monotonic_ms())
         return self._meters[key]
 
 
@@ -151,7 +151,7 @@ class ClientQuotas:
         self.epoch = 0  # incremented to invalidate cached lookups
         self.timing = False  # whether any request quota exists
 
-    def take_over(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
+    def update(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
         """Replace the quotas, keeping recorded usage. Returns whether there are any."""
         self._quotas = quotas
         self._connection_rates = {
@@ -201,7 +201,7 @@ class ClientQuotas:
         meter.record(1, now_ms)
         return meter.wait_ms(limit, now_ms)
 
-    def readable(self, who: Who) -> int | None:
+    def max_fetch_bytes(self, who: Who) -> int | None:
         """The size limit of one Fetch: the quota of all windows but one. A larger one would always be throttled."""
         limit = self.limit(FETCH, *who)
         return None if limit is None else int(limit[0] * max(1, self._config.samples - 1) * self._config.window_s)

@@ -154,7 +154,7 @@ class _Process(asyncio.SubprocessProtocol):
                 lambda: self, *owner.command, stderr=None, env=child_environment()
             )
         except OSError as error:
-            self._give_up(f"cannot be started: {error}")
+            self._terminate(f"cannot be started: {error}")
             return
         self._transport = transport
         if self._ended:
@@ -177,11 +177,11 @@ class _Process(asyncio.SubprocessProtocol):
         if self._timer is not None:
             self._timer.cancel()
         if self.works:
-            self._timer = self._owner.loop.call_later(HUNG_S, self._give_up, "hangs")
+            self._timer = self._owner.loop.call_later(HUNG_S, self._terminate, "hangs")
         else:
-            self._timer = self._owner.loop.call_later(IDLE_S, self._give_up, "is idle")
+            self._timer = self._owner.loop.call_later(IDLE_S, self._terminate, "is idle")
 
-    def _give_up(self, why: str) -> None:
+    def _terminate(self, why: str) -> None:
         if not self._ended:
             self.end()
             self._owner.gone(self, why)
@@ -194,11 +194,11 @@ class _Process(asyncio.SubprocessProtocol):
         try:
             outcomes = self._outcomes.feed(data)
         except CorruptData as error:
-            self._give_up(f"sent an invalid result ({error})")
+            self._terminate(f"sent an invalid result ({error})")
             return
         for outcome in outcomes:
             if not self.works:
-                self._give_up("sent more results than it had jobs")
+                self._terminate("sent more results than it had jobs")
                 return
             self.works.popleft().done(outcome)
         if outcomes and not self._ended:
@@ -206,7 +206,7 @@ class _Process(asyncio.SubprocessProtocol):
 
     def process_exited(self) -> None:
         if self._transport is not None:  # else `_start` finds out
-            self._give_up(f"exited with code {self._transport.get_returncode()}")
+            self._terminate(f"exited with code {self._transport.get_returncode()}")
 
 
 def child_environment() -> dict[str, str]:

@@ -58,7 +58,7 @@ class Endpoint:
     def __init__(self, api: Api, version: int, handle: Handler) -> None:
         self.api = api
         self.version = version
-        self.serve_by(handle)
+        self.set_handler(handle)
         # Only Fetch responses can contain file slices; all others are encoded to bytes by `encode`.
         chunks = api.key == FETCH
         self.encode: Callable[[Any], bytes] | None = None if chunks else codec.encoder(api.response, version)
@@ -73,7 +73,7 @@ class Endpoint:
         self.sampling = False  # the next request is to be timed
         self.times: deque[int] = deque(maxlen=0)
 
-    def serve_by(self, handle: Handler) -> None:
+    def set_handler(self, handle: Handler) -> None:
         """Set the handler and its decoder."""
         self.handle = handle
         self.decode = _DECODERS.get(handle, codec.decoder)(self.api.request, self.version)
@@ -86,7 +86,7 @@ class Endpoint:
         elif self.encode is not None and self.api.key != PRODUCE:
             self.encode = counts.counting(self.encode, self.api.response)
 
-    def tells_throttle(self, answer: Any) -> bool:
+    def has_throttle_time(self, answer: Any) -> bool:
         """Whether a throttle time can be set in this response.
 
         Of the already encoded responses only Produce is decoded again for that: the others are large and cached.
@@ -171,7 +171,7 @@ class Table:
     def resolve(self, key: int, version: int) -> Endpoint | None:
         """The endpoint, or None for an unsupported API or version."""
         api = self.apis.get(key)
-        if api is None or not api.speaks(version):
+        if api is None or not api.supports(version):
             return None
         endpoint = Endpoint(api, version, self._handlers[key])
         endpoint.count(self.counts[key])
@@ -186,7 +186,7 @@ class Table:
         """The current handler of an API, with its wrappers."""
         return self._handlers[key]
 
-    def own_handler(self, key: int) -> Handler:
+    def unwrapped_handler(self, key: int) -> Handler:
         """The registered handler, without wrappers."""
         return _HANDLERS[self.kind][key]
 
@@ -194,9 +194,9 @@ class Table:
         """Stop supporting and advertising an API. Call before the first request."""
         del self.apis[key], self._handlers[key], self.counts[key]
 
-    def put_handler(self, key: int, handler: Handler) -> None:
+    def set_handler(self, key: int, handler: Handler) -> None:
         """Replace an API's handler, from its next request on."""
         self._handlers[key] = handler
         for place, endpoint in self.ready.items():
             if place >> 16 == key:
-                endpoint.serve_by(handler)
+                endpoint.set_handler(handler)

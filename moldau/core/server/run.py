@@ -151,7 +151,7 @@ def _keep_note(broker: Broker, report: Callable[[str], None], last: str | None) 
     """Keep the supervisor informed of what it needs to fence this broker after a crash."""
     from moldau.core.server.ended import note_of
 
-    note = note_of(broker.member.life.epoch, broker.member.other_controller)
+    note = note_of(broker.member.lifecycle.epoch, broker.member.other_controller)
     if note != last:
         report(note)
     asyncio.get_running_loop().call_later(NOTE_S, _keep_note, broker, report, note)

@@ -49,7 +49,7 @@ class Gate(Table):
         if state is State.FAILED:
             return None
         if key == API_VERSIONS_KEY:
-            if not self.api_versions_allowed or not self.apis[key].speaks(version):
+            if not self.api_versions_allowed or not self.apis[key].supports(version):
                 return None
             self._authentication.api_versions_requested = True
         elif key != (SASL_AUTHENTICATE_KEY if state is State.TOKENS else SASL_HANDSHAKE_KEY):
@@ -76,7 +76,7 @@ class SaslSession(Session):
         super().connection_made(transport)
         if not self._admitted:
             return
-        gates = self._open_gate, self._shut_gate, self._session_over
+        gates = self._open_gate, self._shut_gate, self._session_expired
         self._authentication = Authentication(self._ctx, self._settings, *gates)
         self._ctx.authentication = self._authentication
         self._gate = Gate(self._connections.table, self._authentication)
@@ -87,12 +87,12 @@ class SaslSession(Session):
             self._authentication.close()
         super().connection_lost(error)
 
-    def overdue(self, now_ms: int) -> str:
+    def timeout_reason(self, now_ms: int) -> str:
         """Also times out a client that does not authenticate, so that it cannot hold a connection slot."""
-        unknown = self._authentication is not None and not self._authentication.proven
+        unknown = self._authentication is not None and not self._authentication.authenticated
         if unknown and now_ms - self._connected_ms > self._connections.services.config.frame_stall_timeout_ms:
             return "it did not authenticate in time"
-        return super().overdue(now_ms)
+        return super().timeout_reason(now_ms)
 
     def _open_gate(self) -> None:
         self._table = self._connections.table
@@ -100,7 +100,7 @@ class SaslSession(Session):
     def _shut_gate(self) -> None:
         self._table = self._gate
 
-    def _session_over(self) -> None:
+    def _session_expired(self) -> None:
         """The client did not re-authenticate in time: allow only SASL until it does.
 
         Earlier requests still get their responses, as in Kafka: a SaslHandshake may be queued after a waiting
@@ -108,33 +108,33 @@ class SaslSession(Session):
         hits a client that re-authenticates in time, because its waits are capped.
         """
         self._shut_gate()
-        if any(endpoint is not None and endpoint.api.key == FETCH for _, _, endpoint in self._answers.queue):
+        if any(endpoint is not None and endpoint.api.key == FETCH for _, _, endpoint in self._responses.queue):
             log.info("closing %s: its SASL session expired while a Fetch was waiting", self.peer_host)
             self.close()
 
-    def _decide(self, view: memoryview, start: int, end: int) -> None:
+    def _dispatch(self, view: memoryview, start: int, end: int) -> None:
         authentication = self._authentication
         if authentication is not None and authentication.raw_tokens:
             self._raw_token(authentication, bytes(view[start:end]))
         else:
-            super()._decide(view, start, end)
+            super()._dispatch(view, start, end)
 
-    def _refuse_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
+    def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
         """An unsupported ApiVersions version gets a response and does not use up the one allowed request."""
         gated = self._table is self._gate
         if gated and key == API_VERSIONS_KEY and not self._gate.api_versions_allowed:
             self._log_and_finish(CloseConnection("ApiVersions was repeated before authentication"))
             return
-        super()._refuse_version(key, version, correlation, frame)
+        super()._reject_version(key, version, correlation, frame)
         if gated and key == API_VERSIONS_KEY and self._authentication is not None:
             self._authentication.api_versions_requested = False
 
-    def _why_refused(self, key: int, version: int) -> str:
+    def _rejection_reason(self, key: int, version: int) -> str:
         """For a request that only needs authentication, the reason says what the client must do."""
         api = self._connections.table.apis.get(key)
-        if self._table is not self._gate or api is None or not api.speaks(version):
-            return super()._why_refused(key, version)
-        if self._authentication is not None and self._authentication.proven:
+        if self._table is not self._gate or api is None or not api.supports(version):
+            return super()._rejection_reason(key, version)
+        if self._authentication is not None and self._authentication.authenticated:
             return f"{api.name} was sent after the SASL session expired, without re-authentication"
         return (
             f"{api.name} was sent before SASL authentication, which listener {self.listener_name} requires: the "

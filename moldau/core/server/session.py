@@ -57,7 +57,6 @@ class Session(asyncio.BufferedProtocol):
 
     __slots__ = (
         "_admitted",
-        "_answers",
         "_awaits_memory",
         "_backlog",
         "_closed",
@@ -69,6 +68,7 @@ class Session(asyncio.BufferedProtocol):
         "_mutes",
         "_outbox",
         "_paused",
+        "_responses",
         "_table",
         "_transport",
         "_unfinished",
@@ -83,7 +83,7 @@ class Session(asyncio.BufferedProtocol):
         self.listener_name = listener_name
         self._transport: asyncio.Transport
         self._ctx: Context
-        self._answers: Answers
+        self._responses: Answers
         self._outbox: Outbox
         self._unfinished: Unfinished | None = None
         self._awaits_memory = False  # the unfinished frame waits for room in the budget
@@ -126,7 +126,7 @@ class Session(asyncio.BufferedProtocol):
             self._resume_reading,
             self._abort,
         )
-        self._answers = Answers(self._outbox, budget, self._resume_reading, self._abort, services.loop.call_soon)
+        self._responses = Answers(self._outbox, budget, self._resume_reading, self._abort, services.loop.call_soon)
         self._mute(self._connections.connection_delay_ms())
 
     def login_succeeded(self, principal: str) -> None:
@@ -177,7 +177,7 @@ class Session(asyncio.BufferedProtocol):
     def _receive(self, view: memoryview, end: int) -> None:
         """Handle the complete frames in `view` and buffer a trailing partial one."""
         at = 0
-        connections, answers, outbox = self._connections, self._answers, self._outbox
+        connections, answers, outbox = self._connections, self._responses, self._outbox
         self.last_active_ms = connections.now_ms
         frame_max = connections.pool.frame_max
         left = TURN_MAX
@@ -190,11 +190,11 @@ class Session(asyncio.BufferedProtocol):
             if at > end:
                 at = start - SIZE_BYTES
                 break
-            self._decide(view, start, at)
+            self._dispatch(view, start, at)
             if self._closed:
                 return
             left -= 1
-            full = answers.held_bytes or len(answers.queue) > connections.answers_max
+            full = answers.held_bytes or len(answers.queue) > connections.responses_max
             if (full or outbox.waiting or self._mutes or connections.quiescing) and self._must_wait():
                 self._postpone(view[at:end])
                 return
@@ -218,7 +218,7 @@ class Session(asyncio.BufferedProtocol):
         self._unfinished = None
         began_ns = thread_time_ns()
         try:
-            self._decide(frame, 0, len(frame))
+            self._dispatch(frame, 0, len(frame))
             took_ms = (thread_time_ns() - began_ns) // 1_000_000
             if took_ms >= HEAVY_MS:
                 self._mute(took_ms)
@@ -252,7 +252,7 @@ class Session(asyncio.BufferedProtocol):
 
     # -- dispatch
 
-    def _decide(self, view: memoryview, start: int, end: int) -> None:
+    def _dispatch(self, view: memoryview, start: int, end: int) -> None:
         """Decode and handle one request, then send or queue its response."""
         if start + HEAD_BYTES > end:
             raise CorruptData("a request shorter than its header")
@@ -261,7 +261,7 @@ class Session(asyncio.BufferedProtocol):
         if endpoint is None:
             endpoint = self._table.resolve(key, version)
             if endpoint is None:
-                self._refuse_version(key, version, correlation, (view, start, end))
+                self._reject_version(key, version, correlation, (view, start, end))
                 return
         endpoint.requests += 1
         self._connections.requests += 1
@@ -277,25 +277,25 @@ class Session(asyncio.BufferedProtocol):
         try:
             answer = endpoint.handle(ctx, request, version)
         except KafkaError as error:
-            answer = self._refused(endpoint, error.code, error.message)
+            answer = self._error_response(endpoint, error.code, error.message)
         except CloseConnection as error:
             self._log_and_finish(error)
             return
         except Exception:
             log.exception("%s failed", endpoint.api.name)
-            answer = self._refused(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
+            answer = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
         if quotas is not None and begun is not None:
             answer = throttled(ctx, quotas, endpoint, answer, begun, self._mute)
         if answer is NO_ANSWER:
             return
         if isinstance(answer, Pending):
             if not answer.done:
-                self._answers.wait(answer, correlation, endpoint)
+                self._responses.wait(answer, correlation, endpoint)
                 return
             answer = answer.value
-        self._answers.give(answer, correlation, endpoint)
+        self._responses.send(answer, correlation, endpoint)
 
-    def _refused(self, endpoint: Endpoint, code: ErrorCode, message: str | None) -> Any:
+    def _error_response(self, endpoint: Endpoint, code: ErrorCode, message: str | None) -> Any:
         """An error-only response, if the API has a top-level error code; otherwise closes the connection."""
         if not endpoint.has_error_code:
             self._finish()
@@ -306,10 +306,10 @@ class Session(asyncio.BufferedProtocol):
             answer.error_message = message
         return answer
 
-    def _refuse_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
+    def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
         """As in Kafka: ApiVersions gets a v0 response with UNSUPPORTED_VERSION; other APIs close the connection."""
         if key != API_VERSIONS_KEY:
-            self._log_and_finish(CloseConnection(self._why_refused(key, version)))
+            self._log_and_finish(CloseConnection(self._rejection_reason(key, version)))
             return
         parse_request_header(*frame, self._table.flexible_request(key, version))
         oldest = self._table.ready.get(key << 16) or self._table.resolve(key, 0)
@@ -317,9 +317,9 @@ class Session(asyncio.BufferedProtocol):
         answer = oldest.api.response()
         answer.error_code = ErrorCode.UNSUPPORTED_VERSION
         answer.api_keys = [ApiVersion(key, oldest.api.min_version, oldest.api.max_version)]
-        self._answers.give(answer, correlation, oldest)
+        self._responses.send(answer, correlation, oldest)
 
-    def _why_refused(self, key: int, version: int) -> str:
+    def _rejection_reason(self, key: int, version: int) -> str:
         """Why a request is rejected, for the log."""
         return f"API {key} version {version} is not supported"
 
@@ -344,8 +344,8 @@ class Session(asyncio.BufferedProtocol):
         connections = self._connections
         if self._outbox.waiting or connections.quiescing or self._mutes:
             return True
-        answers = self._answers
-        return len(answers.queue) > connections.answers_max or answers.held_bytes > connections.answer_bytes_max
+        answers = self._responses
+        return len(answers.queue) > connections.responses_max or answers.held_bytes > connections.response_bytes_max
 
     def _pause(self) -> None:
         if not self._paused and not self._closed:
@@ -386,15 +386,15 @@ class Session(asyncio.BufferedProtocol):
         self._pause()
 
     @property
-    def has_unsent_answers(self) -> bool:
-        return self._answers.due or bool(self._outbox.waiting)
+    def has_unsent_responses(self) -> bool:
+        return self._responses.due or bool(self._outbox.waiting)
 
     @property
     def held_bytes(self) -> int:
         """Bytes of pending, queued and unsent responses."""
-        return self._answers.held_bytes + self._answers.waiting_bytes + self._outbox.waiting_bytes
+        return self._responses.held_bytes + self._responses.waiting_bytes + self._outbox.waiting_bytes
 
-    def overdue(self, now_ms: int) -> str:
+    def timeout_reason(self, now_ms: int) -> str:
         """Why the connection has timed out; empty if it has not."""
         config = self._connections.services.config
         stall_ms, idle_ms = config.frame_stall_timeout_ms, config.connections_max_idle_ms
@@ -416,8 +416,8 @@ class Session(asyncio.BufferedProtocol):
     def close(self) -> None:
         """Close the connection without waiting for pending responses."""
         self._closed = True
-        self._answers.send_due()
-        self._answers.closed = True
+        self._responses.send_due()
+        self._responses.closed = True
         self._finishing = False
         self._transport.close()
 
@@ -439,7 +439,7 @@ class Session(asyncio.BufferedProtocol):
         """Stop handling requests, and close once all responses are sent."""
         self._closed = True
         self._drop_input()
-        if self._answers.queue or self._outbox.waiting:
+        if self._responses.queue or self._outbox.waiting:
             self._finishing = self._paused = True
             self._transport.pause_reading()
         else:
@@ -447,7 +447,7 @@ class Session(asyncio.BufferedProtocol):
             self._transport.close()
 
     def _abort(self) -> None:
-        self._closed = self._answers.closed = True
+        self._closed = self._responses.closed = True
         self._finishing = False
         self._transport.abort()
 
@@ -467,4 +467,4 @@ class Session(asyncio.BufferedProtocol):
     def _free_resources(self) -> None:
         self._outbox.close()
         self._drop_input()
-        self._answers.close()
+        self._responses.close()

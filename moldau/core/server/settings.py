@@ -195,9 +195,9 @@ def _check(options: Mapping[str, Option], key: str, given: Given, warnings: list
         warnings += _idle(options, key, given)
         return
     option.parse(given.text)
-    if option.asks_in_vain(given.text):
+    if option.has_no_effect(given.text):
         warnings.append(f"{given.source}: {key} is accepted, but has no effect in this release")
-    doubt = option.doubts(given.text)
+    doubt = option.warning_for(given.text)
     if doubt is not None:
         warnings.append(f"{given.source}: {key}: {doubt}")
 

@@ -32,22 +32,22 @@ class StandingAside:
         self._due_ms: int | None = None  # when this broker's turn to be fenced comes
         self._seen: tuple[int, int] | None = None  # metadata offset and number of full disks at the last evaluation
 
-    def has_room(self) -> None:
+    def reset(self) -> None:
         if self.wanted:
             log.info("there is free space again: this broker returns to the cluster")
         self.wanted, self._due_ms, self._seen = False, None, None
 
-    def look(self, image: ClusterImage, full_disks: int, now_ms: int) -> None:
+    def evaluate(self, image: ClusterImage, full_disks: int, now_ms: int) -> None:
         if self._seen != (image.offset, full_disks):
             self._seen = (image.offset, full_disks)
-            self._judge(image, now_ms)
+            self._reconsider(image, now_ms)
         if self._due_ms is not None and now_ms >= self._due_ms:
             log.warning(
                 "the disk is full: fencing this broker until there is free space, so that other replicas take over"
             )
             self.wanted, self._due_ms = True, None
 
-    def _judge(self, image: ClusterImage, now_ms: int) -> None:
+    def _reconsider(self, image: ClusterImage, now_ms: int) -> None:
         if any(self._is_needed(each) for topic in image.topics_by_id.values() for each in topic.partitions):
             if self.wanted:
                 log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")

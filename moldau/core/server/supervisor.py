@@ -54,7 +54,7 @@ class _Child:
         self.due = 0.0
         self._wait_s = 0.0
         self._reports = -1
-        self._said = b""  # its last complete note, and any partial next one
+        self._received = b""  # its last complete note, and any partial next one
 
     def fork(self) -> bool:
         """Fork its process. Returns True in the child."""
@@ -64,7 +64,7 @@ class _Child:
         if self.pid:
             os.close(writing)
             os.set_blocking(reading, False)
-            self._reports, self._said, self.ready, self.started = reading, b"", False, time.monotonic()
+            self._reports, self._received, self.ready, self.started = reading, b"", False, time.monotonic()
             return False
         os.close(reading)
         self._reports = writing
@@ -79,18 +79,18 @@ class _Child:
         with contextlib.suppress(BrokenPipeError):  # the supervisor is gone, and this process is about to exit
             os.write(self._reports, f"{note}\n".encode())
 
-    def look(self) -> None:
+    def read_reports(self) -> None:
         """Read its readiness and latest note from the pipe."""
         if self.pid:
             with contextlib.suppress(BlockingIOError):
-                lines = (self._said + os.read(self._reports, READ_BYTES)).split(b"\n")
-                self._said = b"\n".join(lines[-2:])
+                lines = (self._received + os.read(self._reports, READ_BYTES)).split(b"\n")
+                self._received = b"\n".join(lines[-2:])
                 self.ready = len(lines) > 1
                 self.was_ready |= self.ready
 
-    def mourn(self) -> None:
+    def report_crash(self) -> None:
         """Call `died` with its last note, in a new process so that the supervisor never blocks on the network."""
-        note = self._said.rpartition(b"\n")[0].decode()
+        note = self._received.rpartition(b"\n")[0].decode()
         if note and not os.fork():
             try:
                 self.broker.died(note)
@@ -101,7 +101,7 @@ class _Child:
 
     def ended(self) -> float:
         """Record its exit and return the delay before the restart."""
-        self.look()
+        self.read_reports()
         os.close(self._reports)
         steady = time.monotonic() - self.started > STEADY_S
         self._wait_s = AGAIN_FIRST_S if steady else min(max(2 * self._wait_s, AGAIN_FIRST_S), AGAIN_MOST_S)
@@ -129,7 +129,7 @@ def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> i
                 signal.pthread_sigmask(signal.SIG_SETMASK, before)
                 tell.close()
                 return child.broker.run(child.report)
-            child.look()
+            child.read_reports()
         if not said and not stopping and all(child.ready for child in children):
             said = True
             say_ready()
@@ -157,7 +157,7 @@ def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> i
                 _pass_on(children, signal.SIGTERM)
             else:
                 log.error("broker %d exited with code %d: restarting it in %.1f s", child.broker.id, code, wait_s)
-                child.mourn()
+                child.report_crash()
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
     tell.close()
     return status

@@ -28,18 +28,18 @@ def throttled(
     clock = ctx.services.clock
     held_ms, began_ns = begun
     client = ctx.client(quotas)  # looked up again: the request may have changed the principal
-    decided_ms = client.decided(held_ms, perf_counter_ns() - began_ns)
+    decided_ms = client.record_request_time(held_ms, perf_counter_ns() - began_ns)
     if not decided_ms and endpoint.api.key == PRODUCE:
         return answer  # its records were counted before
     mute(decided_ms)
 
     def with_throttle_time(value: Any) -> Any:
-        if not endpoint.tells_throttle(value):
+        if not endpoint.has_throttle_time(value):
             return value
         # Handlers set the throttle time of mutations; an already encoded response has none.
         wait_ms = decided_ms if type(value) is bytes else max(decided_ms, value.throttle_time_ms)
         if endpoint.api.key == FETCH:
-            wait_ms = quotas.read(client.who, bytes_read(value), wait_ms, clock.monotonic_ms())
+            wait_ms = quotas.read(client.quota_identity, bytes_read(value), wait_ms, clock.monotonic_ms())
             if wait_ms:
                 value = held_back(value, ctx.services.fetch_sessions)
         if wait_ms > decided_ms:

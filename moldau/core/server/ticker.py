@@ -49,7 +49,7 @@ class Ticker:
             self._handle.cancel()
             self._handle = None
 
-    def hurry(self) -> None:
+    def run_now(self) -> None:
         """Tick now; the next one comes an interval later."""
         if self._handle is not None:
             self._handle.cancel()

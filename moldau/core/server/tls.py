@@ -86,9 +86,9 @@ class TlsListener:
         self.context: ssl.SSLContext
         self.ends_at = 0
         self._seen: object = None
-        self.take(settings)
+        self.load(settings)
 
-    def take(self, settings: TlsSettings) -> None:
+    def load(self, settings: TlsSettings) -> None:
         """Load these keys and certificates. Raises ConfigError and keeps the old ones if they are unusable."""
         self._seen = _marks(settings)  # before reading, so that a concurrent change is seen at the next check
         try:
@@ -99,12 +99,12 @@ class TlsListener:
             raise ConfigError(f"listener {self.name}: {error}") from None
         self.settings, self.context, self.ends_at = settings, context, ends_at
 
-    def renew(self, *, changed_only: bool) -> None:
+    def reload(self, *, changed_only: bool) -> None:
         """Reload the files of the current settings."""
         if changed_only and self._seen == _marks(self.settings):
             return
         try:
-            self.take(self.settings)
+            self.load(self.settings)
         except ConfigError as error:
             log.error("%s; keeping the current keys and certificates", error)
         else:
@@ -187,21 +187,21 @@ class Tls:
             return str(error)
         return None
 
-    def take(self, settings: Mapping[str, TlsSettings]) -> None:
+    def load(self, settings: Mapping[str, TlsSettings]) -> None:
         """Apply dynamically changed settings."""
         for name, listener in self.listeners.items():
             if name in settings and settings[name] != listener.settings:
                 try:
-                    listener.take(settings[name])
+                    listener.load(settings[name])
                 except ConfigError as error:
                     log.error("%s; keeping the current TLS settings", error)
                 else:
                     log.info("listener %s applied new TLS settings", name)
 
-    def renew(self) -> None:
+    def reload(self) -> None:
         """Reload all files, even if they seem unchanged."""
         for listener in self.listeners.values():
-            listener.renew(changed_only=False)
+            listener.reload(changed_only=False)
 
     def tick(self, now_ms: int) -> None:
         """Time out handshakes, reload changed files, and warn about expiring certificates."""
@@ -210,7 +210,7 @@ class Tls:
         if self.listeners and now_ms >= self._look_due_ms:
             self._look_due_ms = now_ms + self._limits.look_interval_ms
             for listener in self.listeners.values():
-                listener.renew(changed_only=True)
+                listener.reload(changed_only=True)
             if now_ms >= self._warn_due_ms:
                 self._warn_due_ms = now_ms + MS_PER_DAY
                 self._warn()

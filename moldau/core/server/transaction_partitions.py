@@ -41,23 +41,23 @@ class TransactionPartitions:
         self, name: str, caller: Caller, partitions: frozenset[TopicPartition], version: int
     ) -> Answer[ErrorCode] | Answer[Errors]:
         """Add partitions to the transaction. Returns one error for all, or one per partition."""
-        broker = self._elsewhere(name)
+        broker = self._remote_coordinator(name)
         if broker is None:
             return self._own.add(name, caller, partitions, version)
         return self._ask(broker, name, caller, partitions, verify=False)
 
     def verify(self, name: str, caller: Caller, partitions: frozenset[TopicPartition]) -> Answer[Errors]:
         """Whether partitions are in the transaction."""
-        broker = self._elsewhere(name)
+        broker = self._remote_coordinator(name)
         if broker is None:
             return self._own.verify(name, caller, partitions)
         return self._ask(broker, name, caller, partitions, verify=True)
 
     def is_open(self, name: str, caller: Caller, partition: TopicPartition) -> bool:
         """Whether the transaction is still open. Always True for a remote coordinator: see `ended_since`."""
-        return self._elsewhere(name) is not None or self._own.is_open(name, caller, partition)
+        return self._remote_coordinator(name) is not None or self._own.is_open(name, caller, partition)
 
-    def _elsewhere(self, name: str) -> int | None:
+    def _remote_coordinator(self, name: str) -> int | None:
         """The broker that coordinates a transactional id, or -1; None: this one."""
         if self._replicas.peers is None:
             return None

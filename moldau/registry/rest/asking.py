@@ -37,7 +37,7 @@ class Asked(NamedTuple):
     def subject(self) -> str:
         """The subject in the path, with an alias resolved."""
         name = self.qualified(self.request.path["subject"])
-        target = self.state.meant(name)
+        target = self.state.resolve_alias(name)
         if target != name and not any(self.caller.allowed(each, [target]) for each in _SUBJECT_RIGHTS):
             # The usual denial would name the alias's target.
             raise Refusal(40301, f"You may not use subject '{name}'")
@@ -116,7 +116,7 @@ class Asked(NamedTuple):
             raise Refusal(400, f"{name}={text!r} is not a number") from None
 
     @property
-    def takes_unknown_fields(self) -> bool:
+    def accepts_unknown_fields(self) -> bool:
         return self.request.headers.get(UNKNOWN_FIELDS, "").lower() == "true"
 
     def page(self, items: Sequence[Any]) -> list[Any]:

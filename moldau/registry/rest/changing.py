@@ -49,7 +49,7 @@ class Changes:
         asked.require_references(subject, given.references)
 
         def show(version: Version) -> Any:
-            if not asked.takes_unknown_fields:
+            if not asked.accepts_unknown_fields:
                 return {"id": version.id}
             found = {"id": version.id, "version": version.version, "guid": version.guid}
             # Clients keep using the schema that they sent, so return it if metadata or rules may have been added.

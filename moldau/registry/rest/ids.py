@@ -16,7 +16,7 @@ from moldau.security.acl import Operation
 def schema(asked: Asked) -> Any:
     version = _with_id(asked)[0]
     found = contents_of(version, asked)
-    if asked.takes_unknown_fields:
+    if asked.accepts_unknown_fields:
         found |= {"subject": version.subject, "version": version.version}
     if asked.flag("fetchMaxId"):
         found["maxId"] = asked.state.largest_id(context_of(version.subject))
@@ -47,7 +47,7 @@ def _places(asked: Asked) -> list[Version]:
 def _wanted(asked: Asked) -> Subject:
     """The `subject` parameter, whose context determines what an id means."""
     given = asked.text("subject")
-    return parse(asked.state.meant(asked.qualified(given))) if given else Subject(asked.context, "")
+    return parse(asked.state.resolve_alias(asked.qualified(given))) if given else Subject(asked.context, "")
 
 
 def _with_id(asked: Asked) -> list[Version]:

@@ -15,7 +15,7 @@ def level(asked: Asked) -> Any:
     _require_reading(asked, scope)
     found = asked.state.setting(Kind.CONFIG, scope)
     if asked.flag("defaultToGlobal"):
-        found = asked.state.setting_in_force(Kind.CONFIG, scope)
+        found = asked.state.effective_setting(Kind.CONFIG, scope)
     elif found is None and scope is not None:
         raise errors.level_not_set(scope)
     return {"compatibilityLevel": asked.state.level(scope), **configuring.config_of(found or {})}

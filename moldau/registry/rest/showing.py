@@ -44,7 +44,7 @@ def contents_of(version: Version, asked: Asked) -> dict[str, Any]:
         found["metadata"] = version.metadata
     if version.rule_set:
         found["ruleSet"] = version.rule_set
-    if asked.takes_unknown_fields:
+    if asked.accepts_unknown_fields:
         found |= {"guid": version.guid, "ts": version.stored_at_ms, "deleted": version.is_deleted}
     return {"schema": text_of(version, asked), **found}
 

@@ -30,7 +30,7 @@ class Trail:
         self._wake = wake
         self._waiting: deque[bytes] = deque()
         self._refusals: dict[str, int] = {}  # in this minute, by address
-        self._untold: dict[str, int] = {}  # those of them that were suppressed
+        self._suppressed: dict[str, int] = {}  # those of them that were suppressed
         self._denials: set[int] = set()  # what was denied in this minute, by its hash
         self._minute_ends_ms = 0
         self._lost = 0  # not yet reported in an event
@@ -64,7 +64,7 @@ class Trail:
         """Log an authorization failure."""
         said = hash(as_json(data))
         if said in self._denials:
-            self._leave_out(host)
+            self._suppress(host)
             return
         if len(self._denials) < DENIALS_MAX:
             self._denials.add(said)
@@ -76,8 +76,8 @@ class Trail:
 
     def closed(self) -> None:
         """The last event of this run."""
-        self._tell_untold()
-        self._tell_lost()
+        self._log_suppressed()
+        self._log_lost()
         self._add(Kind.CLOSED, {})
 
     def tick(self, now_ms: int) -> None:
@@ -87,11 +87,11 @@ class Trail:
         self._minute_ends_ms = now_ms + MINUTE_MS
         self._refusals.clear()
         self._denials.clear()
-        self._tell_untold()
+        self._log_suppressed()
 
     def take(self, events_max: int) -> list[bytes]:
         """Take the oldest events. They count against the limit until `written`."""
-        self._tell_lost()
+        self._log_lost()
         return [self._waiting.popleft() for _ in range(min(events_max, len(self._waiting)))]
 
     def written(self, events: list[bytes]) -> None:
@@ -106,15 +106,15 @@ class Trail:
         if count <= self._config.refusals_per_minute_max:
             self._add(kind, data, self._config.queue_bytes_max // 2)
         else:
-            self._leave_out(host)
+            self._suppress(host)
 
-    def _leave_out(self, host: str) -> None:
-        if host not in self._untold and len(self._untold) >= ADDRESSES_MAX:
+    def _suppress(self, host: str) -> None:
+        if host not in self._suppressed and len(self._suppressed) >= ADDRESSES_MAX:
             host = OTHERS
-        self._untold[host] = self._untold.get(host, 0) + 1
+        self._suppressed[host] = self._suppressed.get(host, 0) + 1
 
-    def _tell_untold(self) -> None:
-        untold, self._untold = self._untold, {}
+    def _log_suppressed(self) -> None:
+        untold, self._suppressed = self._suppressed, {}
         for host, count in untold.items():
             self._add(Kind.SUPPRESSED, {"host": host, "refusals": count})
 
@@ -128,7 +128,7 @@ class Trail:
         self.waiting_bytes += len(event)
         self._wake()
 
-    def _tell_lost(self) -> None:
+    def _log_lost(self) -> None:
         lost, self._lost = self._lost, 0
         if lost:
             event = self._maker.event(Kind.LOST, self._clock.wall_ms(), {"events": lost})

@@ -75,13 +75,18 @@ def test_without_pyyaml_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch)
 
 def test_tables_refuse_what_nobody_knows() -> None:
     table = Table({"a": 1, "b": {"c": "x"}, "n": "3", "rest": 1}, "file")
-    assert (table.text("a"), table.text("none", "-"), table.whole("n"), table.whole("none")) == ("1", "-", 3, None)
+    assert (table.text("a"), table.text("none", "-"), table.positive_int("n"), table.positive_int("none")) == (
+        "1",
+        "-",
+        3,
+        None,
+    )
     assert [(name, inner.text("c")) for name, inner in Table({"t": {"x": {"c": "1"}}}, "f").tables("t")] == [("x", "1")]
     with pytest.raises(BadDeclaration, match="file: b is unknown; valid keys are a, n"):
         table.end("a, n")
     for value in ("0", "-1", "x", "1.5", "²"):
         with pytest.raises(BadDeclaration, match="not a positive integer"):
-            Table({"n": value}, "file").whole("n")
+            Table({"n": value}, "file").positive_int("n")
     with pytest.raises(BadDeclaration, match="a mapping"):
         table.table("rest")
     with pytest.raises(BadDeclaration, match="must be a list"):

@@ -19,11 +19,11 @@ def made(connection: Connection, name: str) -> dict[Key, str]:
 def test_each_set_finds_its_own(connection: Connection) -> None:
     assert made(connection, "mine") == {}
     cluster = Cluster(connection)
-    Ledger(connection, cluster, "mine").note({})
-    Ledger(connection, cluster, "mine").note({ORDERS: "id", BOB: ""})
-    Ledger(connection, cluster, "theirs").note({ORDERS: "other"})
+    Ledger(connection, cluster, "mine").record({})
+    Ledger(connection, cluster, "mine").record({ORDERS: "id", BOB: ""})
+    Ledger(connection, cluster, "theirs").record({ORDERS: "other"})
     assert made(connection, "mine") == {ORDERS: "id", BOB: ""}
-    Ledger(connection, cluster, "mine").note({ORDERS: None})
+    Ledger(connection, cluster, "mine").record({ORDERS: None})
     assert (made(connection, "mine"), made(connection, "theirs")) == ({BOB: ""}, {ORDERS: "other"})
 
 
@@ -41,8 +41,8 @@ def test_a_new_set_has_its_own_topic_and_an_old_one_stays(connection: Connection
     producer.produce("_moldau-applied", b'{"id":"V797"}', b'["old","topic","orders",""]')  # as e7dcdba1 writes it
     assert producer.flush(30) == 0
     assert made(connection, "old") == {ORDERS: "V797"}
-    Ledger(connection, cluster, "old").note({BOB: ""})
-    Ledger(connection, cluster, "new").note({BOB: ""})
+    Ledger(connection, cluster, "old").record({BOB: ""})
+    Ledger(connection, cluster, "new").record({BOB: ""})
     assert (made(connection, "old"), made(connection, "new")) == ({ORDERS: "V797", BOB: ""}, {BOB: ""})
     topics = [Ledger(connection, cluster, name).topic for name in ("old", "new")]
     assert topics == ["_moldau-applied", "_moldau-applied-new"]

@@ -28,9 +28,9 @@ def test_it_asks_for_what_may_be_kept() -> None:
     small, large = Ahead(10), Ahead(10)
     for _ in range(20):
         small.put([(1, "x")] * 10)
-        small.ask_for_more()
+        small.raise_limit()
         large.put([(1, "x" * 1_000_000)] * 10)
-        large.ask_for_more()
+        large.raise_limit()
     assert 100_000 < small.limit < 1_000_000
     assert 10 < large.limit < 100
 

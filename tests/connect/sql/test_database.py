@@ -21,7 +21,7 @@ def test_tables_and_columns_of_any_name(tmp_path: Path) -> None:
         with database.transaction():
             assert database.find(name) is None
             database.create(name, {ODD: sa.Text(), "select": sa.BigInteger()}, [ODD])
-            database.widen(name, {ODD + "2": sa.Boolean(), "%(a)s": sa.Text()})
+            database.add_columns(name, {ODD + "2": sa.Boolean(), "%(a)s": sa.Text()})
             table = database.find(name)
         assert table is not None
         assert table.kinds == {

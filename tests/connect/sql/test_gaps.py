@@ -20,7 +20,7 @@ def test_what_is_skipped_is_open_until_it_comes_or_is_given_up() -> None:
     assert gaps.ranges == [(LOWEST, 2), (5, 8)]
     gaps.fill([6, 2, 8])
     assert str(gaps) == ":1,5,7"
-    gaps.give_up(5)
+    gaps.drop_up_to(5)
     assert str(gaps) == "7"
     gaps.skip(9, [15], settled=12)
     assert str(gaps) == "7,13:14"
@@ -65,7 +65,7 @@ def test_each_number_is_seen_once(data: st.DataObject) -> None:
         gaps.fill(late)
         if over and settling is not None:
             settled = settling.number
-            gaps.give_up(settled)
+            gaps.drop_up_to(settled)
             settling = None
         new = sorted(number for number in committed if last is None or number > last)
         gaps.skip(last, new, settled)

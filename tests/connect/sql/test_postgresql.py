@@ -39,7 +39,7 @@ def test_rows_are_added_changed_and_deleted(postgresql: Target) -> None:
             database.upsert(table, ["a b", "c"], ["a b"], [(2, "new"), (4, None)])
             database.upsert(table, ["a b"], ["a b"], [(4,), (5,)])
         with database.transaction():
-            database.widen(NAME, {"e": sa.Text()})
+            database.add_columns(NAME, {"e": sa.Text()})
             table = _find(database)
             database.upsert(table, ["a b", "e"], ["a b"], [(2, "e")])
             database.delete(table, ["a b"], [(1,), (5,), (6,)])
@@ -65,7 +65,7 @@ def test_many_tables_share_a_few_temporary_ones(postgresql: Target) -> None:
                     assert table is not None
                     database.upsert(table, ["id", f"of {number}"], ["id"], [(1, "x")])
         with database.transaction():
-            database.widen(names[30], {"new": sa.Text()})
+            database.add_columns(names[30], {"new": sa.Text()})
             table = database.find(names[30])
             assert table is not None
             database.upsert(table, ["id", "of 30", "new"], ["id"], [(1, "y", "z")])
@@ -98,7 +98,7 @@ def test_values_beyond_a_column_are_refusals(
             database.insert(_find(database), ["a"], [(value,)])
 
     try:
-        with pytest.raises(PostgreSQL.refusals):
+        with pytest.raises(PostgreSQL.data_errors):
             write()
     finally:
         database.close()

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.base.errors import ConfigError
 from moldau.core.base.config_providers import Providers, is_reference
+from moldau.core.base.errors import ConfigError
 
 CLASSES = "org.apache.kafka.common.config.provider."
 

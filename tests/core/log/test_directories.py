@@ -52,7 +52,7 @@ class Case:
 
     def create(self, topic: str, partition: int = 0, wanted: bytes = NOWHERE) -> LogDirectory:
         self.directories.create_log(topic, partition, TOPIC_ID, LogConfig(), wanted)
-        home = self.directories.home(topic, partition)
+        home = self.directories.directory_of(topic, partition)
         assert home is not None
         return home
 
@@ -86,7 +86,7 @@ def test_a_directory_that_could_not_even_be_read() -> None:
     case = Case()
     one, two, three = case.made
     three.meta = None
-    three.lose("it could not even be read")
+    three.mark_offline("it could not even be read")
     assert case.directories.opened == [one, two, three]
     assert case.directories.online == [one, two]
     three.tick(0)
@@ -122,11 +122,11 @@ def test_a_directory_that_cannot_rename_is_lost() -> None:
 
 def test_a_partition_that_stands_twice_is_refused() -> None:
     case = Case()
-    case.directories.check_doubles()
+    case.directories.check_duplicates()
     for directory in case.made[:2]:
         directory.create_log("a", 0, TOPIC_ID, LogConfig())
     with pytest.raises(StorageError, match="a-0 exists in both /d1 and /d2"):
-        case.directories.check_doubles()
+        case.directories.check_duplicates()
 
 
 def test_a_power_loss_brings_no_deleted_log_back_beside_its_successor() -> None:
@@ -148,7 +148,7 @@ def test_strays_are_set_aside(caplog: pytest.LogCaptureFixture) -> None:
         case.append(log)
     case.create("b")  # it has no directory yet
     with caplog.at_level(logging.WARNING):
-        assert case.directories.set_strays_aside(lambda log: log.partition == 1) == 3
+        assert case.directories.rename_strays(lambda log: log.partition == 1) == 3
     assert [(log.topic, log.partition) for log in case.directories.logs()] == [("a", 1)]
     names = [name for n in (1, 2, 3) for name in case.files.list(f"/d{n}") if name.startswith("a-")]
     assert sorted(name.rpartition("-")[2] for name in names) == ["1", "stray", "stray"]

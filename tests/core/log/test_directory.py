@@ -382,7 +382,7 @@ def test_a_beginning_that_the_disk_knows_outlives_the_power(seed: int | None) ->
         rig.settle()
     told: list[bool] = []
     log.advance_start_offset(7)
-    rig.directory.when_starts_saved(told.append)
+    rig.directory.when_start_offsets_saved(told.append)
     while not told:
         rig.turn()
         rig.chores.run(1)
@@ -398,19 +398,19 @@ def test_who_asks_hears_when_the_disk_knows_where_logs_begin() -> None:
     rig.settle()
     told: list[bool] = []
     log.advance_start_offset(2)
-    rig.directory.when_starts_saved(told.append)
+    rig.directory.when_start_offsets_saved(told.append)
     log.advance_start_offset(3)
-    rig.directory.when_starts_saved(told.append)
+    rig.directory.when_start_offsets_saved(told.append)
     assert told == []
     rig.settle()
     assert told == [True, True]
     assert decode_offsets(rig.disk.read_file(f"{ROOT}/{names.START_OFFSETS_FILE}")) == {("orders", 0): 3}
     rig.files.fail("write_file", OSError(5, "no"))
-    rig.directory.when_starts_saved(told.append)
+    rig.directory.when_start_offsets_saved(told.append)
     rig.settle()
     assert told == [True, True, False]
     rig.directory.fail("broken")
-    rig.directory.when_starts_saved(told.append)
+    rig.directory.when_start_offsets_saved(told.append)
     rig.settle()
     assert told == [True, True, False, False]
 
@@ -521,9 +521,9 @@ def test_an_empty_log_begins_where_it_did_after_a_restart(end: str) -> None:
     log = rig.log()
     log.begin_at(30)
     log.make_file()
-    assert log.unmade
+    assert log.file_pending
     rig.settle()
-    assert not log.unmade
+    assert not log.file_pending
     if end == "shut down":
         rig.shut_down()
         rig.open()

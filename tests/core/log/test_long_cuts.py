@@ -51,10 +51,10 @@ def cut_at_once(rig: Rig) -> tuple[object, ...]:
 def test_a_long_cut_leaves_what_a_short_one_does(settled: bool) -> None:
     rig = filled(settled=settled)
     log = rig.log()
-    log.cut_to(END)
+    log.truncate_async(END)
     assert log.end_offset == BATCHES
     rig.settle()
-    assert log.long_cut is None
+    assert log.truncation is None
     assert state(log) == cut_at_once(filled(settled=settled))
     append(log, [b"new"], epoch=2, sender=Sender(1, 0, END // 2))
     rig.settle()
@@ -68,8 +68,8 @@ def test_no_turn_of_the_loop_looks_at_many_batches() -> None:
     rig.directory.checkpoints.stopped = True  # so that no snapshot is near
     log = rig.log()
     log.snapshot_offsets.clear()
-    log.cut_to(END)
-    cut = log.long_cut
+    log.truncate_async(END)
+    cut = log.truncation
     assert cut is not None
     turns = 0
     while not rig.background.waiting:
@@ -109,10 +109,10 @@ MOMENTS = [until_learning, until_the_snapshot, until_the_worker_begins, until_fi
 def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[Rig], None]) -> None:
     rig = filled()
     log = rig.log()
-    log.cut_to(END)
+    log.truncate_async(END)
     moment(rig)
-    log.finish_cut()
-    assert log.long_cut is None
+    log.finish_truncation()
+    assert log.truncation is None
     begun = moment in MOMENTS[2:]
     assert log.end_offset == (END if begun else BATCHES)
     if begun:
@@ -121,7 +121,7 @@ def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[Rig], None]) ->
     rig.settle()  # what the cut still had on its way changes nothing
     assert (log.end_offset, log.written_offset) == (added + 1, added + 1)
     assert len(stored(log)) == added + 1
-    assert log.epochs_under_way == 0
+    assert log.pending_epoch_writes == 0
 
 
 @pytest.mark.parametrize("power", [True, False])
@@ -129,7 +129,7 @@ def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[Rig], None]) ->
 def test_a_crash_in_between_leaves_a_log_that_can_be_cut_again(moment: Callable[[Rig], None], power: bool) -> None:
     rig = filled()
     whole = stored(rig.log())
-    rig.log().cut_to(END)
+    rig.log().truncate_async(END)
     moment(rig)
     if power:
         rig.crash(seed=3)
@@ -138,7 +138,7 @@ def test_a_crash_in_between_leaves_a_log_that_can_be_cut_again(moment: Callable[
     log = rig.log()
     assert END <= log.end_offset <= BATCHES
     assert stored(log) == whole[: log.end_offset]
-    log.cut_to(END)
+    log.truncate_async(END)
     rig.settle()
     assert stored(log) == whole[:END]
 
@@ -146,13 +146,13 @@ def test_a_crash_in_between_leaves_a_log_that_can_be_cut_again(moment: Callable[
 def test_a_log_that_changes_its_place_is_left_alone() -> None:
     rig = filled()
     log = rig.log()
-    log.cut_to(END)
+    log.truncate_async(END)
     until_the_snapshot(rig)
-    rig.directory.writer.hold(log)
+    rig.directory.writer.pause(log)
     rig.background.run()
-    assert (log.long_cut, log.end_offset) == (None, BATCHES)
-    rig.directory.writer.let_go(log)
-    log.cut_to(END)
+    assert (log.truncation, log.end_offset) == (None, BATCHES)
+    rig.directory.writer.unpause(log)
+    log.truncate_async(END)
     rig.settle()
     assert log.end_offset == END
 
@@ -160,7 +160,7 @@ def test_a_log_that_changes_its_place_is_left_alone() -> None:
 def test_a_log_that_is_deleted_meanwhile_is_left_alone() -> None:
     rig = filled()
     log = rig.log()
-    log.cut_to(END)
+    log.truncate_async(END)
     until_the_worker_begins(rig)
     rig.directory.delete_log("orders", 0)
     rig.settle()
@@ -170,7 +170,7 @@ def test_a_log_that_is_deleted_meanwhile_is_left_alone() -> None:
 
 def test_files_that_cannot_be_cut_take_the_directory_offline() -> None:
     rig = filled()
-    rig.log().cut_to(END)
+    rig.log().truncate_async(END)
     until_the_worker_begins(rig)
     rig.files.fail("truncate", OSError(errno.EIO, "broken"))
     rig.settle()
@@ -180,5 +180,5 @@ def test_files_that_cannot_be_cut_take_the_directory_offline() -> None:
 def test_little_is_cut_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.undo()
     rig = filled()
-    rig.log().cut_to(END)
-    assert (rig.log().long_cut, rig.log().end_offset) == (None, END)
+    rig.log().truncate_async(END)
+    assert (rig.log().truncation, rig.log().end_offset) == (None, END)

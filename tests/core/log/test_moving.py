@@ -38,7 +38,7 @@ def fill(pair: TwoDirectories, count: int = 10, size: int = 150, topic: str = "o
 
 
 def home(pair: TwoDirectories, topic: str = "orders") -> str:
-    found = pair.directories.home(topic, 0)
+    found = pair.directories.directory_of(topic, 0)
     assert found is not None
     return found.path
 
@@ -321,7 +321,7 @@ def test_a_move_that_a_crash_ended_begins_again(pair: TwoDirectories, monkeypatc
     pair.kill()
     pair.settle()
     assert names(pair) == ["/a/orders-0"]
-    pair.directories.go_on_moving()
+    pair.directories.resume_moves()
     pair.settle()
     assert (home(pair), names(pair)) == ("/b", ["/b/orders-0"])
 
@@ -432,7 +432,7 @@ def test_a_writer_leaves_logs_alone_that_moved_before_their_turn(pair: TwoDirect
     pair.settle()
     append(log, [b"after"], epoch=4)
     before = pair.a.writer.writes
-    pair.a.writer.touched(log)  # as an append does while the log is held
+    pair.a.writer.mark_dirty(log)  # as an append does while the log is held
     pair.a.writer.flush()
     assert pair.a.writer.writes == before
     pair.settle()

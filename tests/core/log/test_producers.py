@@ -84,7 +84,7 @@ def test_a_failed_write_takes_states_back() -> None:
     admitted(states, 1, offset=1)
     states.admit(8, 0, 0, 0, 2, 5)
     admitted(states, 2, offset=3)
-    states.take_back(states.undo)
+    states.roll_back(states.undo)
     assert states.state(7) == before
     assert states.state(8) is None
     assert admitted(states, 1, offset=1) is None
@@ -99,21 +99,21 @@ def test_what_was_taken_back_is_told() -> None:
     admitted(states, 0, 4, offset=6, epoch=1)
     states.admit(8, 0, LAST, 1, 10, 5)
     states.admit_marker(9, 0, Marker(12, 1001))
-    states.take_back(states.undo)
-    assert states.taken_back == {7: (0, 3, 6), 8: (0, LAST, 1)}
+    states.roll_back(states.undo)
+    assert states.rolled_back == {7: (0, 3, 6), 8: (0, LAST, 1)}
 
 
 def test_silent_producers_are_forgotten() -> None:
     states = ProducerStates()
     states.admit(1, 0, 0, 0, 0, 100)
     states.admit(2, 0, 0, 0, 1, 100)
-    assert states.forget_silent(0, 1000) == 0
+    assert states.remove_expired(0, 1000) == 0
     states.admit(2, 0, 1, 0, 2, 100)
-    assert states.forget_silent(999, 1000) == 0
-    assert states.forget_silent(1000, 1000) == 1
+    assert states.remove_expired(999, 1000) == 0
+    assert states.remove_expired(1000, 1000) == 1
     assert states.state(1) is None
     assert len(states) == 1
-    assert states.forget_silent(2000, 1000) == 1
+    assert states.remove_expired(2000, 1000) == 1
 
 
 batches = st.lists(st.tuples(st.integers(1, 3), st.integers(0, 2), st.integers(1, 4)), max_size=30)
@@ -197,14 +197,14 @@ def test_a_marker_alone_does_not_say_what_sequence_comes_next() -> None:
 def test_open_transactions_and_epochs_without_batches_come_back() -> None:
     """Apache Kafka wrote them, and is to go on with them."""
     states = ProducerStates()
-    states.replay_begun(7, 0, 10, 1000)
+    states.replay_txn_begin(7, 0, 10, 1000)
     states.replay(7, 0, 0, 4, 10, 1000)
-    states.replay_begun(7, 0, 15, 1001)  # the same transaction
+    states.replay_txn_begin(7, 0, 15, 1001)  # the same transaction
     states.replay(7, 0, 5, 0, 15, 1001)
-    states.replay_begun(8, 3, 16, 1002)
+    states.replay_txn_begin(8, 3, 16, 1002)
     states.replay(8, 3, 0, 0, 16, 1002)
-    states.replay_ended(8, 4, Marker(20, 1003))  # and the producer's epoch is raised
-    states.replay_ended(9, 2, Marker(20, 1004))
+    states.replay_txn_end(8, 4, Marker(20, 1003))  # and the producer's epoch is raised
+    states.replay_txn_end(9, 2, Marker(20, 1004))
     states.replay(10, 0, 0, 0, 20, 1005)
     again = ProducerStates()
     again.load_snapshot(states.encode_snapshot())
@@ -219,16 +219,16 @@ def test_open_transactions_and_epochs_without_batches_come_back() -> None:
 def test_a_producer_is_not_forgotten_in_a_transaction() -> None:
     states = ProducerStates()
     for producer_id in (7, 8):
-        states.replay_begun(producer_id, 0, 10, 1000)
+        states.replay_txn_begin(producer_id, 0, 10, 1000)
         states.replay(producer_id, 0, 0, 0, 10, 1000)
-    states.replay_ended(8, 0, Marker(20, 1001))
+    states.replay_txn_end(8, 0, Marker(20, 1001))
     assert states.state(8) is not None  # in the same epoch its sequences go on
-    states.forget_silent(0, 100)
-    assert states.forget_silent(100, 100) == 1
+    states.remove_expired(0, 100)
+    assert states.remove_expired(100, 100) == 1
     assert (states.state(7) is None, states.state(8)) == (False, None)
     assert list(states.transactions) == [7]
     states.replay(9, 0, 0, 0, 20, 1000)
-    states.clear_silent()
+    states.expire_all()
     assert (states.state(7) is None, states.state(9)) == (False, None)
     states.clear()
     assert (len(states), states.transactions) == (0, {})
@@ -239,12 +239,12 @@ def test_an_epoch_that_a_marker_raised_is_remembered_as_long_as_a_batch() -> Non
     states.admit_transactional(7, 0, 0, 0, 10, 1000)
     states.undo.clear()
     states.admit_marker(7, 1, Marker(11, 1001))
-    assert states.forget_silent(0, 100) == 0
+    assert states.remove_expired(0, 100) == 0
     assert refused(states.admit_transactional(7, 0, 1, 0, 12, 1002)) is ErrorCode.INVALID_PRODUCER_EPOCH
-    states.take_back(states.undo)  # the marker could not be written
+    states.roll_back(states.undo)  # the marker could not be written
     assert states.in_transaction(7)
     states.admit_marker(7, 1, Marker(11, 1003))
-    assert [states.forget_silent(now, 100) for now in (100, 200)] == [0, 1]
+    assert [states.remove_expired(now, 100) for now in (100, 200)] == [0, 1]
     assert states.transactions == {}
 
 
@@ -265,9 +265,9 @@ def test_a_transaction_is_unstable_until_its_marker_is_committed() -> None:
 def test_what_transactions_refuse() -> None:
     states = ProducerStates()
     states.admit_transactional(7, 2, 0, 0, 10, 1000)
-    assert refused(states.admit_plain(7, 2, 1, 0, 11, 1000)) == ErrorCode.INVALID_TXN_STATE
-    assert refused(states.admit_plain(7, 1, 1, 0, 11, 1000)) == ErrorCode.INVALID_PRODUCER_EPOCH
-    assert states.admit_plain(8, 0, 0, 0, 11, 1000) is None
+    assert refused(states.admit_non_transactional(7, 2, 1, 0, 11, 1000)) == ErrorCode.INVALID_TXN_STATE
+    assert refused(states.admit_non_transactional(7, 1, 1, 0, 11, 1000)) == ErrorCode.INVALID_PRODUCER_EPOCH
+    assert states.admit_non_transactional(8, 0, 0, 0, 11, 1000) is None
     assert refused(states.admit_transactional(7, 1, 0, 0, 12, 1000)) == ErrorCode.INVALID_PRODUCER_EPOCH
     assert refused(states.admit_transactional(7, 2, 5, 0, 12, 1000)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert refused(states.admit_marker(7, 1, Marker(12, 1001))) == ErrorCode.INVALID_PRODUCER_EPOCH
@@ -292,7 +292,7 @@ def test_transactions_are_taken_back() -> None:
     states.admit_transactional(8, 0, 0, 0, 14, 1000)
     assert states.encode_snapshot(states.undo) == snapshot
     assert states.unstable == {10: 13, 13: OPEN, 14: OPEN}
-    states.take_back(states.undo)
+    states.roll_back(states.undo)
     assert (states.state(7), states.transactions, states.unstable) == before
 
 

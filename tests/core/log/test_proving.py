@@ -42,8 +42,8 @@ def fetch(log: PartitionLog, offset: int, max_bytes: int = 1 << 20) -> FileSlice
 
 def served(log: PartitionLog, offset: int, max_bytes: int = 1 << 20) -> bytes:
     piece = fetch(log, offset, max_bytes)
-    piece.prove()
-    piece.proven()
+    piece.verify()
+    piece.mark_verified()
     data = piece.read()
     piece.release()
     return data
@@ -57,27 +57,27 @@ def test_what_we_wrote_needs_no_proof_and_what_we_found_is_proven_once() -> None
     rig = reopened()
     log = rig.log()
     piece = fetch(log, 0)
-    assert piece.unproven is not None
-    piece.prove()
-    assert fetch(log, 0).unproven is None
-    assert fetch(log, 2, 10).unproven is None, "a part of what is proven"
+    assert piece.unverified is not None
+    piece.verify()
+    assert fetch(log, 0).unverified is None
+    assert fetch(log, 2, 10).unverified is None, "a part of what is proven"
     append(log, [b"new"])
     rig.settle()
-    assert fetch(log, log.end_offset - 1).unproven is None
+    assert fetch(log, log.end_offset - 1).unverified is None
 
 
 def test_a_reader_that_goes_on_is_proven_from_where_it_was() -> None:
     rig = reopened()
     log = rig.log()
     first = fetch(log, 0, BATCH)
-    first.prove()
+    first.verify()
     second = fetch(log, 2, 2 * BATCH)
-    assert second.unproven is not None
-    assert (second.unproven.start, second.unproven.next_offset) == (BATCH, 2)
-    second.prove()
+    assert second.unverified is not None
+    assert (second.unverified.start, second.unverified.next_offset) == (BATCH, 2)
+    second.verify()
     assert first.length == BATCH
-    assert log.segments[0].proof is not None
-    assert log.segments[0].proof.covers(0, 3 * BATCH)
+    assert log.segments[0].verification is not None
+    assert log.segments[0].verification.covers(0, 3 * BATCH)
 
 
 @pytest.mark.parametrize("orderly", [True, False])
@@ -108,7 +108,7 @@ def test_whatever_bit_is_flipped_no_wrong_record_is_served(position: int, bit: i
     damage(rig, at, bit, path)
     try:
         piece = fetch(log, start, size)
-        piece.prove()
+        piece.verify()
     except CorruptData:
         return
     whole = piece.length // BATCH * BATCH

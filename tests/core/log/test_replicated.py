@@ -147,7 +147,7 @@ def test_a_refusal_of_the_log_is_given_back() -> None:
     (one,) = stored(leader_with(make_batch()))
     log = Rig().log()
     full = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "full")
-    log.refuse_appends(full)
+    log.reject_appends(full)
     assert append_replicated(log, one, 0) is full
 
 

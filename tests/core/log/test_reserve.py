@@ -138,11 +138,11 @@ def test_without_a_reserve_a_full_disk_is_nothing_special() -> None:
     reserve = Reserve(files, ROOT, 0)
     reserve.open()
     assert not files.exists(PATH)
-    assert (reserve.give_up(), reserve.given_up, reserve.kept) == (False, False, True)
+    assert (reserve.release(), reserve.released, reserve.kept) == (False, False, True)
 
 
 def test_a_reserve_that_cannot_be_made_leaves_nothing(rig: Rig) -> None:
-    rig.directory.reserve.give_up()
+    rig.directory.reserve.release()
     rig.files.fail("allocate", OSError(errno.EDQUOT, "quota"))
     assert not rig.directory.reserve.take()
     assert not rig.disk.exists(PATH)
@@ -152,12 +152,12 @@ def test_room_given_up_while_it_is_taken_stays_given_up() -> None:
     disk = MemoryFiles()
     disk.make_directory(ROOT)
     reserve = Reserve(disk, ROOT, SIZE)
-    reserve.give_up()
+    reserve.release()
     assert reserve.take()  # a worker's success, which the loop has not heard of yet
-    reserve.give_up()
+    reserve.release()
     reserve.taken()
-    assert reserve.given_up
+    assert reserve.released
     assert not reserve.kept
     assert reserve.take()
     reserve.taken()
-    assert not reserve.given_up
+    assert not reserve.released

@@ -22,7 +22,7 @@ def test_appends_go_into_it_and_it_goes(files: FaultyFiles) -> None:
     assert files.inner.read_file("/log") == b"held" + bytes(ROOM_BYTES)
     room.write([b" and", b" more"], 4)
     assert files.inner.read_file("/log") == b"held and more".ljust(ROOM_BYTES + 4, b"\0")
-    room.give_up(13)
+    room.trim(13)
     assert files.inner.read_file("/log") == b"held and more"
     assert files.inner.open_handles() == []
 
@@ -50,7 +50,7 @@ def test_a_write_that_takes_a_part_goes_on(files: FaultyFiles) -> None:
     disk.close(disk.open_write("/log"))
     room = Room(disk, "/log", 0)
     room.write([b"in ", b"pieces"], 0)
-    room.give_up(9)
+    room.trim(9)
     assert disk.read_file("/log") == b"in pieces"
 
 

@@ -116,11 +116,11 @@ def test_a_held_log_has_none() -> None:
     rig = Rig()
     log = rig.log()
     busy(rig, log)
-    rig.directory.writer.hold(log)
+    rig.directory.writer.pause(log)
     assert on_disk(rig, log) == log.size
     append(log, [b"later"])
     rig.settle()
-    rig.directory.writer.let_go(log)
+    rig.directory.writer.unpause(log)
     rig.directory.writer.resume(log)
     rig.settle()
     assert log.written_offset == log.synced_offset == APPENDS_FIRST + 1

@@ -20,7 +20,7 @@ def gathered(rig: Rig, count: int = 3, size: int = 10, config: LogConfig | None 
     log = rig.log(config=config)
     for _ in range(count):
         append(log, [b"x" * size])
-    run = log.take_run()
+    run = log.take_pending_write()
     assert run is not None
     return log, run
 
@@ -65,7 +65,7 @@ def test_a_full_disk_leaves_the_file_as_it_was() -> None:
     rig = Rig()
     log, run = gathered(rig)
     write_run(rig.files, run)
-    log.run_written(run)
+    log.write_completed(run)
     before = rig.disk.read_file(log.segments[0].path())
     _, second = gathered(rig, 5)
     rig.disk.capacity = sum(len(node.content) for node in rig.disk._names.values()) + 200
@@ -94,7 +94,7 @@ def test_a_segment_that_cannot_be_opened_needs_no_cutting_back() -> None:
     with pytest.raises(OSError, match="too many"):
         write_run(rig.files, run)
     write_run(rig.files, run)
-    log.run_written(run)
+    log.write_completed(run)
     assert rig.disk.read_file(log.segments[0].path()) == content(run)
 
 

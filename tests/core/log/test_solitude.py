@@ -23,7 +23,7 @@ class Client:
     def asks(self) -> bool:
         """Whether the round of its next request would run on the loop."""
         self.requests += 1
-        return self.inline_policy.holds
+        return self.inline_policy.allows_inline
 
 
 def test_a_lone_client_is_believed_after_some_rounds() -> None:
@@ -55,6 +55,6 @@ def test_company_is_noticed_before_a_round_begins() -> None:
 def test_never_where_other_nodes_wait_for_this_one() -> None:
     client = Client()
     client.rounds(ROUNDS + 1)
-    assert client.inline_policy.holds
+    assert client.inline_policy.allows_inline
     client.inline_policy.other_nodes = True
-    assert not client.inline_policy.holds
+    assert not client.inline_policy.allows_inline

@@ -137,8 +137,8 @@ def test_a_write_that_failed_leaves_no_trace() -> None:
     rig.settle()
     before = (dict(log.producers.transactions), dict(log.producers.unstable))
     end(log, 7, commit=False)
-    run = log.take_run()
-    log.run_failed(run)
+    run = log.take_pending_write()
+    log.write_failed(run)
     assert (log.producers.transactions, log.producers.unstable, aborted(log)) == (*before, [])
     assert log.end_offset == 1
 

@@ -33,7 +33,7 @@ def test_one_write_a_turn_and_partition() -> None:
     assert rig.files.calls["writev"] == 3
     assert rig.directory.writer.writes == 3
     assert all(log.written_offset == 5 for log in logs)
-    assert rig.directory.writer.exposure.written == 15 * len(make_batch([b"v"]))
+    assert rig.directory.writer.uncheckpointed.written == 15 * len(make_batch([b"v"]))
 
 
 def test_records_that_come_at_once_are_written_at_once() -> None:
@@ -66,7 +66,7 @@ def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
         log, step = dice.choice(logs), dice.random()
         if step < 0.7:
             append(log, [bytes([dice.randrange(256)] * dice.choice((1, 50, 70_000, 300_000)))])
-        elif step < 0.8 and log.in_flight is None and not log.gathered:
+        elif step < 0.8 and log.in_flight is None and not log.buffered_bytes:
             log.truncate_to(dice.randint(log.start_offset, log.end_offset))
         elif step < 0.85:
             log.advance_start_offset(dice.randint(log.start_offset, log.written_offset))
@@ -74,7 +74,7 @@ def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
             rig.turn()
         for each in logs:
             for offset in range(max(0, each.written_offset - 3), each.written_offset + 1):
-                newest = each.newest_from(offset)
+                newest = each.last_write_from(offset)
                 if newest is not None:
                     known += 1
                     assert b"".join(newest) == b"".join(each.batches(offset, each.written_offset))
@@ -222,7 +222,7 @@ def test_what_was_gathered_behind_a_failed_write_fails_too() -> None:
     rig.files.fail("writev", FULL)
     rig.write.run()
     assert heard.calls == [("KAFKA_STORAGE_ERROR", 0)]
-    assert (log.end_offset, log.gathered) == (0, 0)
+    assert (log.end_offset, log.buffered_bytes) == (0, 0)
     rig.settle()
     assert append(log, [b"again"]) == 0
     rig.settle()
@@ -265,12 +265,12 @@ def test_the_writer_is_behind_long_before_it_refuses() -> None:
     rig = Rig(DirectoryConfig(pending_bytes_max=4 * MIB))
     rig.eager = False
     writer, told = rig.directory.writer, list[bool]()
-    writer.on_behind = lambda: told.append(writer.behind)
+    writer.on_backpressure = lambda: told.append(writer.backpressure)
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     for count in range(1, 5):
         big(log, 300_000)
         rig.turn()
-        assert writer.behind == (count == 4)
+        assert writer.backpressure == (count == 4)
     assert isinstance(log.append(make_batch(), 0), int)
     rig.settle()
     assert told == [True, False]
@@ -409,6 +409,6 @@ def test_a_log_that_is_marked_twice_in_one_turn_is_written_once() -> None:
     rig = Rig()
     log = rig.log()
     append(log, [b"v"])
-    rig.directory.writer.touched(log)
+    rig.directory.writer.mark_dirty(log)
     rig.turn()
     assert rig.files.calls["writev"] == 1

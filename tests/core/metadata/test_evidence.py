@@ -26,7 +26,7 @@ def looking(own_host: str = "10.0.0.1") -> tuple[Evidence, FakeLinks, list[Broke
 
 def test_a_refusal_means_that_the_process_has_ended() -> None:
     evidence, links, ended = looking()
-    evidence.look_for(broker())
+    evidence.check_address(broker())
     assert links.answer(LinkFailure.REFUSED).to == Address("10.0.0.2", 9094, "BETWEEN")
     assert ended == [TWO]
 
@@ -34,18 +34,18 @@ def test_a_refusal_means_that_the_process_has_ended() -> None:
 @pytest.mark.parametrize("outcome", [ApiVersionsResponse(), LinkFailure.TIMED_OUT, LinkFailure.LOGIN])
 def test_anything_else_says_nothing(outcome: object) -> None:
     evidence, links, ended = looking()
-    evidence.look_for(broker())
+    evidence.check_address(broker())
     links.answer(outcome)
     assert (ended, list(links.sent)) == ([], [])
 
 
 def test_a_process_that_is_just_ending_is_asked_again() -> None:
     evidence, links, ended = looking()
-    evidence.look_for(broker())
+    evidence.check_address(broker())
     links.answer(LinkFailure.LOST)
     links.answer(LinkFailure.REFUSED)
     assert ended == [TWO]
-    evidence.look_for(broker())
+    evidence.check_address(broker())
     for _ in range(TRIES):
         links.answer(LinkFailure.LOST)
     assert not links.sent
@@ -53,14 +53,14 @@ def test_a_process_that_is_just_ending_is_asked_again() -> None:
 
 def test_an_address_that_refuses_while_its_broker_lives_counts_no_more() -> None:
     evidence, links, _ended = looking()
-    assert evidence.lives(TWO)
-    evidence.look_for(broker())
+    assert evidence.heartbeat_proves_alive(TWO)
+    evidence.check_address(broker())
     links.answer(LinkFailure.REFUSED)
-    assert not evidence.lives(TWO)  # it may have been on its way when the process ended
-    evidence.look_for(broker())
+    assert not evidence.heartbeat_proves_alive(TWO)  # it may have been on its way when the process ended
+    evidence.check_address(broker())
     links.answer(LinkFailure.TIMED_OUT)
-    assert evidence.lives(TWO)
-    evidence.look_for(broker())
+    assert evidence.heartbeat_proves_alive(TWO)
+    evidence.check_address(broker())
     assert not links.sent
 
 
@@ -70,7 +70,7 @@ def test_an_address_that_refuses_while_its_broker_lives_counts_no_more() -> None
 )
 def test_another_nodes_localhost_is_not_this_one(own: str, theirs: str, asked: int) -> None:
     evidence, links, _ended = looking(own)
-    evidence.look_for(broker(theirs))
+    evidence.check_address(broker(theirs))
     assert len(links.sent) == asked
 
 

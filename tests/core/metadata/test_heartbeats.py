@@ -91,5 +91,5 @@ def test_heartbeats_tell_of_directories() -> None:
     assert lost.topics_by_name["t"].partitions[0].leader == 2
     request = BrokerHeartbeatRequest(1, image.brokers[1].epoch, cordoned_log_dirs=[DIRECTORY])
     cordoned = replayed(image, list(heartbeats.directory_records(image, request, default_settings)))
-    assert not cordoned.brokers[1].takes_new
+    assert not cordoned.brokers[1].accepts_new_replicas
     assert list(heartbeats.directory_records(cordoned, request, default_settings)) == []

@@ -93,7 +93,7 @@ def test_what_the_controllers_own_broker_loses_with_a_directory_is_led_by_others
     node = joined(started(), 2)
     wanted = [NewTopic("t", assignments=[(0, [1, 2])]), NewTopic("own", assignments=[(0, [1])])]
     answer(node, node.controller.create_topics(wanted))
-    assert answer(node, node.controller.keep_directories([b"o" * 16])) is True
+    assert answer(node, node.controller.set_online_directories([b"o" * 16])) is True
     shared, own = partition(node), node.controller.image.topics_by_name["own"].partitions[0]
     assert (shared.leader, shared.isr) == (2, (2,))
     assert (own.leader, own.isr, own.eligible) == (NO_LEADER, (), (1,))
@@ -261,7 +261,7 @@ def test_a_broker_whose_process_has_ended_is_fenced_at_once() -> None:
     node, links = cluster(), FakeLinks()
     membership = node.controller.membership
     membership.own_id = 1
-    membership.evidence = Evidence(links, "PLAINTEXT", "localhost", membership.fence)
+    membership.liveness_probe = Evidence(links, "PLAINTEXT", "localhost", membership.fence)
     two = BrokerEpoch(2, node.controller.image.brokers[2].epoch)
     membership.connection_lost(BrokerEpoch(2, 1))
     assert not links.sent  # an earlier start of it
@@ -319,7 +319,7 @@ def watched() -> tuple[Node, FakeLinks]:
     node, links = cluster(), FakeLinks()
     membership = node.controller.membership
     membership.own_id = 1
-    membership.evidence = Evidence(links, "PLAINTEXT", "localhost", membership.fence)
+    membership.liveness_probe = Evidence(links, "PLAINTEXT", "localhost", membership.fence)
     return node, links
 
 

@@ -48,7 +48,7 @@ def test_time_in_which_nobody_looked_counts_for_nobody() -> None:
 def test_a_new_controller_gives_live_brokers_a_whole_session() -> None:
     image = with_brokers((1, 2))
     sessions = Sessions(9000)
-    sessions.begin_all(image, 50_000)
+    sessions.start_all(image, 50_000)
     assert sessions.valid(BrokerEpoch(1, image.brokers[1].epoch), 59_000)
     assert sessions.lowest_offset(image) == -1
     for broker in image.brokers.values():

@@ -104,7 +104,7 @@ def test_a_new_cluster_begins_once_the_disk_takes_its_first_records(written: int
     """The disk was full for a moment. Its broker waits elsewhere; `written`: whether the epoch was opened before."""
     node = Node()
     writer = node.controller.writer
-    writer.take_part()
+    writer.join_quorum()
     node.log.fail(written)
     node.controller.tick()
     assert node.log.end_offset == written, "not hundreds of times a second"

@@ -26,7 +26,7 @@ class Piece:
         self.position = position
         self.length = length
         self.released = 0
-        self.unproven: object = None
+        self.unverified: object = None
         self.sound = True
 
     def __len__(self) -> int:
@@ -35,12 +35,12 @@ class Piece:
     def read(self) -> bytes:
         return os.pread(self.handle, self.length, self.position)
 
-    def prove(self) -> None:
+    def verify(self) -> None:
         if not self.sound:
             raise CorruptData("a bit is not what it was")
 
-    def proven(self) -> None:
-        self.unproven = None
+    def mark_verified(self) -> None:
+        self.unverified = None
 
     def retain(self) -> None:
         self.released -= 1
@@ -238,14 +238,14 @@ def test_a_cold_slice_is_read_elsewhere_first_and_stays_open_meanwhile(
 def test_what_is_not_proven_waits_for_its_proof(content: tuple[int, bytes], length: int) -> None:
     handle, data = content
     piece = Piece(handle, 0, length)
-    piece.unproven = "not yet"
+    piece.unverified = "not yet"
 
     async def body(ends: Ends) -> None:
         ends.outbox.write_chunks([b"head", piece])
         assert len(ends.cold.works) == 1
         ends.cold.run()
         assert await ends.read(length + 4) == b"head" + data[:length]
-        assert (piece.released, piece.unproven) == (1, None)
+        assert (piece.released, piece.unverified) == (1, None)
 
     run(body)
 
@@ -253,7 +253,7 @@ def test_what_is_not_proven_waits_for_its_proof(content: tuple[int, bytes], leng
 def test_what_is_broken_ends_the_connection_unsent(content: tuple[int, bytes]) -> None:
     handle, _ = content
     piece = Piece(handle, 0, 1000)
-    piece.unproven, piece.sound = "not yet", False
+    piece.unverified, piece.sound = "not yet", False
 
     async def body(ends: Ends) -> None:
         ends.outbox.write_chunks([piece])

@@ -162,7 +162,7 @@ def test_a_slice_that_must_be_proven_waits_for_the_disk(content: tuple[int, byte
 
     async def body(ends: Ends) -> None:
         piece = Piece(handle, 10, 5000)
-        piece.unproven = object()
+        piece.unverified = object()
         ends.outbox.write_chunks([b"head", piece])
         assert await ends.read(4) == b"head"
         ends.cold.run()

@@ -111,5 +111,5 @@ def test_partitions_that_change_all_the_time_end_it(tmp_path: Path, monkeypatch:
         monkeypatch.setattr(RunningBroker, "ask", changing)
         with pytest.raises(StorageError, match=r"backup attempts \(orders-0\)"):
             back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
-        assert running.broker.directories.metadata.removals.holds == 0
+        assert running.broker.directories.metadata.deleter.holds == 0
     assert not [path for path in (tmp_path / "data").iterdir() if path.name.startswith("moldau-backup")]

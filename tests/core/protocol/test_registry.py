@@ -109,7 +109,7 @@ def test_only_produce_advertises_more_than_it_speaks() -> None:
 
 
 def test_an_api_speaks_its_range() -> None:
-    assert [APIS[0].speaks(version) for version in (-1, 2, 3, 13, 14)] == [False, False, True, True, False]
+    assert [APIS[0].supports(version) for version in (-1, 2, 3, 13, 14)] == [False, False, True, True, False]
 
 
 @pytest.mark.parametrize("key", KAFKA)

@@ -16,14 +16,14 @@ def progress(epoch_start: int = 10) -> Progress:
 def test_a_majority_commits_and_only_in_the_leaders_epoch() -> None:
     replicas = progress()
     replicas.me.end_offset = 12
-    assert not replicas.agree(VOTERS)
+    assert not replicas.update_high_watermark(VOTERS)
     replicas.fetched(KEYS[2], 10, 12, 0)
-    assert not replicas.agree(VOTERS)  # all that a majority has is of earlier epochs
+    assert not replicas.update_high_watermark(VOTERS)  # all that a majority has is of earlier epochs
     replicas.fetched(KEYS[2], 11, 12, 0)
-    assert replicas.agree(VOTERS)
+    assert replicas.update_high_watermark(VOTERS)
     assert replicas.high_watermark == 11
     replicas.fetched(KEYS[2], 5, 12, 0)  # it lost its disk
-    assert not replicas.agree(VOTERS)
+    assert not replicas.update_high_watermark(VOTERS)
     assert replicas.high_watermark == 11
 
 
@@ -31,7 +31,7 @@ def test_another_directory_of_a_voter_counts_for_nothing() -> None:
     replicas = progress()
     replicas.me.end_offset = 12
     replicas.fetched(ReplicaKey(2, b"n" * 16), 12, 12, 0)
-    assert not replicas.agree(VOTERS)
+    assert not replicas.update_high_watermark(VOTERS)
 
 
 def test_static_voters_are_known_by_their_nodes() -> None:
@@ -39,7 +39,7 @@ def test_static_voters_are_known_by_their_nodes() -> None:
     replicas = progress()
     replicas.me.end_offset = 12
     replicas.fetched(KEYS[2], 12, 12, 0)
-    assert replicas.agree(static)
+    assert replicas.update_high_watermark(static)
 
 
 def test_a_static_voter_with_a_new_disk_counts_by_what_that_has() -> None:
@@ -47,12 +47,12 @@ def test_a_static_voter_with_a_new_disk_counts_by_what_that_has() -> None:
     replicas = progress()
     replicas.me.end_offset = 14
     replicas.fetched(KEYS[2], 11, 14, 100)
-    assert replicas.agree(static)
+    assert replicas.update_high_watermark(static)
     renewed = ReplicaKey(2, b"n" * 16)
     replicas.fetched(renewed, 0, 14, 200)
     assert replicas.voter(static.voters[1].key).end_offset == 0
     replicas.fetched(renewed, 14, 14, 300)
-    assert replicas.agree(static)
+    assert replicas.update_high_watermark(static)
     assert replicas.high_watermark == 14
 
 
@@ -89,4 +89,4 @@ def test_the_longest_log_succeeds() -> None:
     replicas = progress()
     replicas.fetched(KEYS[3], 12, 12, 0)
     replicas.fetched(KEYS[2], 11, 12, 0)
-    assert replicas.furthest(VOTERS) == [KEYS[3], KEYS[2]]
+    assert replicas.successors_by_log_end(VOTERS) == [KEYS[3], KEYS[2]]

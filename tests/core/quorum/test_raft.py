@@ -27,13 +27,13 @@ def candidate() -> Raft:
     raft = replica()
     raft.take()
     raft.tick(TIMING.election_timeout_ms)
-    raft.voted(raft.take().sending[0], 1000, granted=True)
+    raft.on_vote_response(raft.take().sending[0], 1000, granted=True)
     return raft
 
 
 def leader() -> Raft:
     raft = candidate()
-    raft.voted(raft.take().sending[0], 1000, granted=True)
+    raft.on_vote_response(raft.take().sending[0], 1000, granted=True)
     return raft
 
 
@@ -55,11 +55,11 @@ def test_an_election_asks_first_whether_it_can_be_won() -> None:
     ready = raft.take()
     assert asks(ready) == [(Ask.PRE_VOTE, 2), (Ask.PRE_VOTE, 3)]
     assert (raft.epoch, ready.election) == (0, None)  # nobody is disturbed by it
-    raft.voted(ready.sending[0], 1000, granted=True)
+    raft.on_vote_response(ready.sending[0], 1000, granted=True)
     ready = raft.take()
     assert asks(ready) == [(Ask.VOTE, 2), (Ask.VOTE, 3)]
     assert ready.election == ElectionState(1, -1, 1, KEYS[1].directory_id)  # kept before it is sent
-    raft.voted(ready.sending[1], 1000, granted=True)
+    raft.on_vote_response(ready.sending[1], 1000, granted=True)
     ready = raft.take()
     assert (ready.election, ready.opening) == (ElectionState(1, 1), (1, 3))
     assert asks(ready) == [(Ask.BEGIN_EPOCH, 2), (Ask.BEGIN_EPOCH, 3)]
@@ -69,8 +69,8 @@ def test_an_answer_to_an_older_question_counts_for_nothing() -> None:
     raft = replica()
     raft.tick(1000)
     (old, _) = raft.take().sending
-    raft.learn(5, -1, (), 1000)
-    raft.voted(old, 1000, granted=True)
+    raft.observe_leader(5, -1, (), 1000)
+    raft.on_vote_response(old, 1000, granted=True)
     assert (raft.role, raft.epoch) == (Role.UNATTACHED, 5)
 
 
@@ -78,7 +78,7 @@ def test_a_request_that_failed_is_sent_again() -> None:
     raft = replica()
     raft.tick(1000)
     first, _ = raft.take().sending
-    raft.unanswered(first, 1000)
+    raft.on_request_failed(first, 1000)
     assert raft.deadline_ms == 1000 + TIMING.retry_backoff_ms
     raft.tick(raft.deadline_ms)
     assert asks(raft.take()) == [(Ask.PRE_VOTE, 2)]
@@ -87,7 +87,7 @@ def test_a_request_that_failed_is_sent_again() -> None:
 def test_a_voter_that_knows_no_pre_votes_is_asked_for_a_vote() -> None:
     raft = replica()
     raft.tick(1000)
-    raft.unanswered(raft.take().sending[0], 1000, knows=False)
+    raft.on_request_failed(raft.take().sending[0], 1000, knows=False)
     assert (raft.role, raft.epoch) == (Role.CANDIDATE, 1)
 
 
@@ -111,7 +111,7 @@ def test_nobody_votes_for_a_shorter_log(end: LogEnd, granted: bool) -> None:
 
 def test_who_hears_its_leader_wants_no_election() -> None:
     raft = replica()
-    raft.learn(2, 3, HERE, 0)
+    raft.observe_leader(2, 3, HERE, 0)
     assert raft.vote(KEYS[2], 2, LogEnd(0, 0), 0, pre_vote=True)  # it was only told of a leader
     raft.fetched(0)
     assert not raft.vote(KEYS[2], 2, LogEnd(0, 0), 0, pre_vote=True)
@@ -122,13 +122,13 @@ def test_who_hears_its_leader_wants_no_election() -> None:
 
 def test_a_leader_that_is_silent_is_replaced() -> None:
     raft = replica()
-    raft.learn(2, 3, HERE, 0)
+    raft.observe_leader(2, 3, HERE, 0)
     raft.fetched(100)
     assert raft.deadline_ms == 100 + TIMING.fetch_timeout_ms
     raft.tick(raft.deadline_ms)
     assert raft.role is Role.PROSPECTIVE
     for sending in raft.take().sending:
-        raft.voted(sending, 3000, granted=False)
+        raft.on_vote_response(sending, 3000, granted=False)
     assert (raft.role, raft.leader_id) == (Role.FOLLOWER, 3)  # the others still hear it
 
 
@@ -136,9 +136,9 @@ def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None
     """The voters stand one after the other, so that one of them has all the votes."""
     second, third = replica(me=2), replica(me=3)
     for raft in (second, third):
-        raft.learn(2, 1, HERE, 0)
+        raft.observe_leader(2, 1, HERE, 0)
         raft.fetched(0)
-        raft.leader_gone(50)
+        raft.on_leader_exited(50)
         raft.take()
     assert (second.deadline_ms, third.deadline_ms) == (50, 50 + SUCCESSION_MS)
     second.tick(50)
@@ -148,8 +148,8 @@ def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None
 
 def test_a_leader_that_was_never_reached_is_not_taken_for_gone() -> None:
     raft = replica()
-    raft.learn(2, 3, HERE, 0)
-    raft.leader_gone(50)
+    raft.observe_leader(2, 3, HERE, 0)
+    raft.on_leader_exited(50)
     raft.tick(1000)
     assert raft.role is Role.FOLLOWER
 
@@ -193,10 +193,10 @@ def test_a_leader_without_a_majority_resigns() -> None:
 
 def test_successors_stand_in_their_order() -> None:
     raft = replica()
-    raft.learn(2, 3, HERE, 0)
-    raft.ended(3, [KEYS[2], KEYS[1]], 10)
+    raft.observe_leader(2, 3, HERE, 0)
+    raft.on_end_epoch(3, [KEYS[2], KEYS[1]], 10)
     assert raft.deadline_ms == 10 + TIMING.election_backoff_max_ms // 2
-    raft.ended(3, [KEYS[1]], 10)
+    raft.on_end_epoch(3, [KEYS[1]], 10)
     assert raft.deadline_ms == 10
     raft.tick(10)
     assert raft.role is Role.CANDIDATE  # nobody is disturbed: the others may not have heard of it yet
@@ -207,25 +207,25 @@ def test_a_lost_election_is_tried_again_after_a_while_that_grows() -> None:
     waits = []
     for _ in range(3):
         for sending in raft.take().sending:
-            raft.voted(sending, 1000, granted=False)
+            raft.on_vote_response(sending, 1000, granted=False)
         waits.append(raft.deadline_ms - 1000)
         raft.tick(raft.deadline_ms)
         assert raft.role is Role.PROSPECTIVE
-        raft.voted(raft.take().sending[0], 1000, granted=True)
+        raft.on_vote_response(raft.take().sending[0], 1000, granted=True)
     assert all(wait_ms < TIMING.election_timeout_ms for wait_ms in waits)
 
 
 def test_two_leaders_in_one_epoch_are_not_believed() -> None:
     raft = replica()
-    assert raft.learn(2, 3, HERE, 0)
-    assert not raft.learn(2, 2, HERE, 0)
+    assert raft.observe_leader(2, 3, HERE, 0)
+    assert not raft.observe_leader(2, 2, HERE, 0)
     assert raft.leader_id == 3
 
 
 def test_observers_follow_and_never_stand() -> None:
     raft = replica(3, me=5)
-    raft.learn(2, 3, HERE, 0)
-    raft.leader_gone(0)
+    raft.observe_leader(2, 3, HERE, 0)
+    raft.on_leader_exited(0)
     raft.tick(1 << 40)
     assert (raft.role, raft.epoch) == (Role.FOLLOWER, 2)
 
@@ -233,14 +233,14 @@ def test_observers_follow_and_never_stand() -> None:
 def test_an_observer_that_becomes_a_voter_late_stands_all_the_same() -> None:
     """Its leader was gone before it had the record that says so."""
     raft = replica(me=4)
-    raft.learn(1, 1, (), 0)
+    raft.observe_leader(1, 1, (), 0)
     raft.tick(TIMING.fetch_timeout_ms)
-    raft.count_voters(raft.voters.with_voter(Voter(KEYS[4], HERE)), 3000, stands=True)
+    raft.set_voters(raft.voters.with_voter(Voter(KEYS[4], HERE)), 3000, stands=True)
     assert raft.deadline_ms == 3000 + TIMING.election_timeout_ms
 
 
 def test_the_high_watermark_never_goes_back() -> None:
     raft = replica()
-    raft.follow_watermark(9)
-    raft.follow_watermark(7)
+    raft.advance_high_watermark(9)
+    raft.advance_high_watermark(7)
     assert raft.high_watermark == raft.take().high_watermark == 9

@@ -60,7 +60,7 @@ def _count_what_is_not_synced(patch: pytest.MonkeyPatch) -> None:
 
     def on_written(driver: QuorumDriver) -> None:
         driver.raft.synced(driver.log.written_offset)
-        driver.settle()
+        driver.process_ready()
 
     patch.setattr(QuorumDriver, "on_written", on_written)
 
@@ -86,13 +86,13 @@ def _commit_for_predecessors(patch: pytest.MonkeyPatch) -> None:
 
 def _let_the_watermark_go_back(patch: pytest.MonkeyPatch) -> None:
     def agree(progress: Progress, voters: VoterSet) -> bool:
-        agreed = voters.agreed_offset({each.key.id: progress.voter(each.key).end_offset for each in voters.voters})
+        agreed = voters.majority_offset({each.key.id: progress.voter(each.key).end_offset for each in voters.voters})
         moved = agreed > progress.epoch_start and agreed != progress.high_watermark
         if moved:
             progress.high_watermark = agreed
         return moved
 
-    patch.setattr(Progress, "agree", agree)
+    patch.setattr(Progress, "update_high_watermark", agree)
 
 
 @pytest.mark.parametrize(

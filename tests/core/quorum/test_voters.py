@@ -28,21 +28,21 @@ def test_majorities(count: int, majority: int) -> None:
 
 
 def test_only_voters_count() -> None:
-    assert voters(3).agrees({1, 3})
-    assert not voters(3).agrees({1, 9})
-    assert voters(1).agrees({1})
+    assert voters(3).is_majority({1, 3})
+    assert not voters(3).is_majority({1, 9})
+    assert voters(1).is_majority({1})
 
 
 def test_one_voter_agrees_with_itself() -> None:
-    assert voters(1).agreed_offset({1: 42}) == 42
-    assert voters(1).agreed_offset({}) == 0
+    assert voters(1).majority_offset({1: 42}) == 42
+    assert voters(1).majority_offset({}) == 0
 
 
 @given(st.integers(1, 7), st.data())
 def test_a_majority_has_reached_the_agreed_offset_and_no_higher_one(count: int, data: st.DataObject) -> None:
     quorum = voters(count)
     ends = {id: data.draw(st.integers(0, 20)) for id in quorum.ids}
-    agreed = quorum.agreed_offset(ends)
+    agreed = quorum.majority_offset(ends)
     assert sum(end >= agreed for end in ends.values()) >= quorum.majority
     assert sum(end > agreed for end in ends.values()) < quorum.majority
 

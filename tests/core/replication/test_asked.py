@@ -21,7 +21,7 @@ def part(key: Key) -> FetchPartition:
 def named(asked: AskedSession) -> tuple[int, int, list[Key], list[Key]]:
     """The next request: session id, epoch, partitions, forgotten ones."""
     request = FetchRequest()
-    asked.fill_in(request, part)
+    asked.fill_request(request, part)
     wanted = [(topic.topic_id, each.partition) for topic in request.topics for each in topic.partitions]
     gone = [(topic.topic_id, index) for topic in request.forgotten_topics_data for index in topic.partitions]
     return request.session_id, request.session_epoch, wanted, gone
@@ -48,7 +48,7 @@ def test_after_a_failure_everything_is_named_again_and_the_old_session_ends() ->
     asked.answered(FetchResponse(session_id=77))
     asked.want((ORDERS, 1))
     named(asked)
-    asked.begin_anew()
+    asked.reset()
     assert named(asked) == (77, 0, [(ORDERS, 0), (ORDERS, 1)], [])
 
 
@@ -74,10 +74,10 @@ def test_the_leader_always_knows_what_is_wanted(steps: list[tuple[str, Key]]) ->
             actions[action](key)
             (wanted.add if action == "want" else wanted.discard)(key)
         elif action == "fail":
-            asked.begin_anew()
+            asked.reset()
         elif wanted:
             request = FetchRequest()
-            asked.fill_in(request, part)
+            asked.fill_request(request, part)
             session = serve(sessions, request)
             asked.answered(FetchResponse(session_id=session.id))
             assert set(session.partitions) == wanted

@@ -104,14 +104,14 @@ def test_what_the_leader_does_not_have_is_cut_off() -> None:
     answer.diverging_epoch = EpochEndOffset(5, 4)
     assert copy.follower.take(answer) is None
     assert (copy.follower.log.end_offset, copy.follower.high_watermark) == (4, 2)
-    copy.follower.cut(0)
+    copy.follower.truncate_to(0)
     assert (copy.follower.log.end_offset, copy.follower.high_watermark) == (0, 0)
 
 
 def test_a_log_begins_anew_within_a_batch() -> None:
     """The leader's log begins at offset 3, in the middle of its oldest batch."""
     copy = Copy()
-    copy.follower.begin_anew(3)
+    copy.follower.reset(3)
     assert copy.follower.ask(1).fetch_offset == 3
     given = batches(3)[1:]
     assert copy.follower.take(data(b"".join(given), committed=6, start=3)) is None

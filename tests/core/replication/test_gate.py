@@ -39,8 +39,8 @@ class Recoder:
 class Case:
     def __init__(self, rules: Rules | None = Rules("gzip"), bytes_max: int = 1 << 20) -> None:  # noqa: B008 - frozen
         self.recoder = Recoder()
-        self.gates = Gates(self.recoder, ManualClock(NOW), bytes_max)
-        self.gate = Gate(self.gates, "t-0", LogConfig(), rules)
+        self.validation_queues = Gates(self.recoder, ManualClock(NOW), bytes_max)
+        self.gate = Gate(self.validation_queues, "t-0", LogConfig(), rules)
         self.passed: list[Any] = []
 
     def take(self, number: int, *, large: bool = False, key: bytes | None = b"k", deadline_ms: int = 1000) -> Any:
@@ -65,7 +65,7 @@ def test_small_batches_pass_at_once_large_ones_elsewhere() -> None:
     assert case.take(2, large=True) is None
     assert case.gate.waiting
     case.recoder.work()
-    assert (case.passed, case.gate.waiting, case.gates.bytes_held) == ([1, 2], False, 0)
+    assert (case.passed, case.gate.waiting, case.validation_queues.bytes_held) == ([1, 2], False, 0)
 
 
 def test_what_is_small_only_when_packed_goes_elsewhere() -> None:
@@ -99,7 +99,7 @@ def test_the_order_is_kept(steps: list[str], random: Any) -> None:
         elif case.recoder.jobs:
             case.recoder.work(random.randrange(len(case.recoder.jobs)))
     assert case.passed == list(range(brought))
-    assert case.gates.bytes_held == 0
+    assert case.validation_queues.bytes_held == 0
 
 
 def test_what_is_refused_holds_up_nobody() -> None:
@@ -140,7 +140,7 @@ def test_a_partition_that_goes_answers_all() -> None:
     case.gate.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     assert case.passed == [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 3
     case.recoder.work()
-    assert (len(case.passed), case.gates.bytes_held) == (3, 0)
+    assert (len(case.passed), case.validation_queues.bytes_held) == (3, 0)
 
 
 def test_without_rules_the_last_batches_still_pass_in_order() -> None:
@@ -219,7 +219,7 @@ def test_a_partition_waits_for_its_gate_and_ends_it() -> None:
 def test_plain_batches_with_versions_pass_at_a_glance() -> None:
     case = Case(VERSIONS)
     batch = versioned_batch([("a", 1)], "x")
-    claimed = case.gate.glance(batch)
+    claimed = case.gate.peek(batch)
     assert (claimed, claimed and claimed.claims) == (batch, [Claim(b"a", 1, b"x")])
     broken = bytearray(batch)
     broken[-1] ^= 1
@@ -231,5 +231,5 @@ def test_plain_batches_with_versions_pass_at_a_glance() -> None:
         versioned_batch([("a", n) for n in range(1, 40)]),
         build_batch([Record(0, NOW, b"k", b"")]),
     ]
-    assert [case.gate.glance(other) for other in others] == [None] * len(others)
-    assert Case().gate.glance(batch) is None
+    assert [case.gate.peek(other) for other in others] == [None] * len(others)
+    assert Case().gate.peek(batch) is None

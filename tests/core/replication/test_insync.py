@@ -68,7 +68,7 @@ def test_a_follower_joins_when_it_has_what_is_committed_and_what_was_there_when_
     assert replicas.maximal == {1, 2, 3}
     assert replicas.isr == (1, 2)
     assert replicas.expansion(6) is None, "one change at a time"
-    assert replicas.shrinkage(9, 99_999, LAG_MS) is None
+    assert replicas.shrink_lagging(9, 99_999, LAG_MS) is None
 
 
 def test_laggards_go_after_a_while_and_count_until_the_controller_agrees() -> None:
@@ -76,8 +76,8 @@ def test_laggards_go_after_a_while_and_count_until_the_controller_agrees() -> No
     fetched(replicas, 2, 9, 9, 100)
     fetched(replicas, 3, 4, 9, 100)
     replicas.wrote(12, 150)
-    assert replicas.shrinkage(12, 1000, LAG_MS) is None
-    change = replicas.shrinkage(12, 1050, LAG_MS)
+    assert replicas.shrink_lagging(12, 1000, LAG_MS) is None
+    change = replicas.shrink_lagging(12, 1050, LAG_MS)
     assert change == Change((1, 2), 5, 7)
     assert replicas.committed(12, 1050, PATIENCE) == 4
     replicas.agreed(change, (1, 2), 5, 8)
@@ -103,10 +103,10 @@ def test_who_has_everything_stays_however_long_nothing_is_written() -> None:
     for id in (2, 3):
         fetched(replicas, id, 9, 9, 10)
     replicas.wrote(9, 10)
-    assert replicas.shrinkage(9, 1_000_000, LAG_MS) is None
+    assert replicas.shrink_lagging(9, 1_000_000, LAG_MS) is None
     replicas.wrote(10, 1_000_000)  # who had everything until now has as long as ever
-    assert replicas.shrinkage(10, 1_000_900, LAG_MS) is None
-    assert replicas.shrinkage(10, 1_001_100, LAG_MS) == Change((1,), 5, 7)
+    assert replicas.shrink_lagging(10, 1_000_900, LAG_MS) is None
+    assert replicas.shrink_lagging(10, 1_001_100, LAG_MS) == Change((1,), 5, 7)
 
 
 def test_a_follower_that_is_always_a_little_behind_is_in_sync() -> None:

@@ -25,7 +25,7 @@ class World:
     """Two partitions with a follower that may join, and a controller that is the test."""
 
     now_ms = 0
-    patience = Patience(1000, 1000)
+    isr_timeouts = Patience(1000, 1000)
 
     def __init__(self) -> None:
         self.rig = Rig()
@@ -46,7 +46,7 @@ class World:
         self.rig.settle()
         partition = Partition(log, 4, internal=False)
         state = PartitionImage(1, 4, 9, (1, 2), (1,))
-        partition.replicate(InSync(1, state, 1, 0, lambda _id, _epoch: True), self, 0)
+        partition.start_replication(InSync(1, state, 1, 0, lambda _id, _epoch: True), self, 0)
         return partition
 
     def join(self, index: int) -> None:

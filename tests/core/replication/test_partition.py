@@ -299,7 +299,7 @@ class Overseer:
     """A broker whose followers are patient."""
 
     now_ms = 0
-    patience = Patience(1000, 1000)
+    isr_timeouts = Patience(1000, 1000)
 
     def __init__(self) -> None:
         self.proposed: list[Change] = []
@@ -316,7 +316,7 @@ def led_with_followers(state: PartitionImage, committed: int, *, min_isr: int = 
         append(log, [value], 3)
     rig.settle()
     partition, overseer = Partition(log, 4, internal=True), Overseer()
-    partition.replicate(InSync(1, state, log.end_offset, 0, lambda _id, _epoch: True), overseer, committed)
+    partition.start_replication(InSync(1, state, log.end_offset, 0, lambda _id, _epoch: True), overseer, committed)
     return partition, overseer
 
 

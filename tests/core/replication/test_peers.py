@@ -72,10 +72,10 @@ class Racks(Simulation):
         super().__init__(seed, durable=seed % 4 != 3, min_isr=1 + seed % 2, selector=RACK_AWARE)
         self.rack = self.dice.choice("abc")
         self.follower_reads = 0
-        self.begin_anew()
+        self.reset()
 
-    def begin_anew(self) -> None:
-        super().begin_anew()
+    def reset(self) -> None:
+        super().reset()
         self.content: dict[int, bytes] = {}  # what was read, by base offset
         self.position = 0
         self.reads_from = -1  # -1: whoever leads

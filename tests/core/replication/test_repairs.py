@@ -188,7 +188,7 @@ def test_a_leader_checks_what_a_follower_keeps_rejecting(cluster: Cluster) -> No
         partition.fetched_by(follower, -1, offset, 0)
         piece = partition.log.read(offset, 1000, upto=30, at_least_one=True)
         try:
-            piece.prove()
+            piece.verify()
         finally:
             piece.release()
 

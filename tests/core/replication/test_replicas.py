@@ -48,8 +48,8 @@ class Node:
         self.replicas = Replicas(
             NODE, LogDirectories([self.rig.directory]), lambda _image, topic: self.configs.get(topic, LogConfig())
         )
-        self.replicas.on_led = lambda partition: self.led.append((partition.topic, partition.index))
-        self.replicas.on_lost = lambda partition: self.lost.append((partition.topic, partition.index))
+        self.replicas.on_became_leader = lambda partition: self.led.append((partition.topic, partition.index))
+        self.replicas.on_lost_leadership = lambda partition: self.lost.append((partition.topic, partition.index))
 
     def apply(self, image: ClusterImage) -> None:
         self.replicas.apply(image, self.image)
@@ -405,7 +405,7 @@ def test_once_closed_nothing_is_copied_any_more() -> None:
 def test_a_replica_without_records_keeps_its_place_over_a_restart(node: Node) -> None:
     """All that its leader had was deleted. Its file says where it begins before the leader hears of it."""
     copy = Follower(node.rig.log(), 2, 5, internal=False, committed=0, renew=node.replicas._renew)
-    copy.begin_anew(30)
+    copy.reset(30)
     assert not copy.settled
     node.rig.settle()
     assert copy.settled

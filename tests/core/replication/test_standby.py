@@ -103,7 +103,7 @@ class Writers(Simulation):
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed, min_isr=1 + seed % 2, conditional=True)
-        self.senders = [cast(Sender, SimpleNamespace(go_on=self.write, begin_anew=lambda: None))]
+        self.senders = [cast(Sender, SimpleNamespace(go_on=self.write, reset=lambda: None))]
 
     def write(self) -> None:
         leader = self.nodes.get(self.controller.state.leader)

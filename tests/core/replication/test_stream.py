@@ -54,7 +54,7 @@ class Copies:
     def follow(self, index: int = 0) -> Follower:
         follower = Follower(self.rig.log("orders", index), 2, 5, internal=False, committed=0, renew=self.renew)
         self.stream.add(follower)
-        self.stream.pump()
+        self.stream.maybe_fetch()
         return follower
 
     def renew(self, follower: Follower, offset: int) -> PartitionLog:
@@ -311,7 +311,7 @@ def test_others_are_copied_while_a_long_log_is_cut(monkeypatch: pytest.MonkeyPat
     copies.rig.settle()
     follower = copies.follow()
     copies.answer(PartitionData(0, 0, 0, diverging_epoch=EpochEndOffset(4, 1)))
-    assert (follower.cutting, list(copies.sent)) == (True, [])
+    assert (follower.truncating, list(copies.sent)) == (True, [])
     copies.follow(1)
     assert copies.asked() == {1: 0}
     copies.answer(data(1))
@@ -319,7 +319,7 @@ def test_others_are_copied_while_a_long_log_is_cut(monkeypatch: pytest.MonkeyPat
     assert (log.end_offset, copies.request().topics) == (3, [])
     copies.rig.settle()
     copies.wait(10)
-    assert (log.end_offset, follower.cutting) == (1, False)
+    assert (log.end_offset, follower.truncating) == (1, False)
     assert copies.sent.pop()[0].topics[0].partitions[0].fetch_offset == 1
 
 
@@ -334,7 +334,7 @@ def test_who_leads_after_a_long_cut_began_leads_a_whole_log(monkeypatch: pytest.
     copies.rig.background.run(1)  # the files are to be shortened next
     copies.stream.remove(follower)
     follower.close()
-    assert (copies.rig.log().end_offset, follower.cutting) == (1, False)
+    assert (copies.rig.log().end_offset, follower.truncating) == (1, False)
 
 
 @pytest.mark.parametrize("outcome", [LinkFailure.LOST, offsets(-1), offsets(5, ErrorCode.FENCED_LEADER_EPOCH)])
@@ -361,7 +361,7 @@ def test_a_stream_without_partitions_is_idle_once_its_request_is_answered() -> N
 def test_a_log_whose_first_write_has_to_wait_is_asked_for_all_the_same() -> None:
     """Its name was that of a topic which the disk is about to forget."""
     copies = Copies()
-    copies.rig.directory.writer.hold(copies.rig.log())
+    copies.rig.directory.writer.pause(copies.rig.log())
     copies.follow()
     assert copies.asked() == {0: 0}
 

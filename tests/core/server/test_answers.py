@@ -78,9 +78,9 @@ class Rig:
 
 def test_an_answer_that_is_there_leaves_at_once() -> None:
     rig = Rig()
-    rig.answers.give(b"one", 1, PLAIN)
+    rig.answers.send(b"one", 1, PLAIN)
     piece = Piece()
-    rig.answers.give([b"head", piece], 2, FETCH)
+    rig.answers.send([b"head", piece], 2, FETCH)
     assert rig.sink.sent == [b"one", [b"head", piece]]
     assert (rig.budget.used, rig.events) == (0, [])
 
@@ -88,7 +88,7 @@ def test_an_answer_that_is_there_leaves_at_once() -> None:
 def test_an_answer_that_waits_holds_back_the_others() -> None:
     rig = Rig()
     first, second = rig.wait(), rig.wait()
-    rig.answers.give(b"third", 3, PLAIN)
+    rig.answers.send(b"third", 3, PLAIN)
     assert rig.sink.sent == []
     assert (rig.answers.held_bytes, rig.answers.waiting_bytes) == (8 + 5, 2 * WEIGHT)
     assert rig.budget.used == 8 + 5 + 2 * WEIGHT
@@ -108,9 +108,9 @@ def test_an_answer_that_waits_holds_back_the_others() -> None:
 def test_what_stands_behind_the_next_that_waits_stays() -> None:
     rig = Rig()
     first = rig.wait()
-    rig.answers.give(b"a", 2, PLAIN)
+    rig.answers.send(b"a", 2, PLAIN)
     second = rig.wait()
-    rig.answers.give(b"b", 4, PLAIN)
+    rig.answers.send(b"b", 4, PLAIN)
     first.complete(b"first")
     rig.turn()
     assert rig.sink.sent == [[b"first", b"a"]]
@@ -161,7 +161,7 @@ def test_slices_that_are_held_are_not_counted_and_let_go_with_the_connection() -
     first: Pending[Any] = Pending(lambda: abandoned.append("first"))
     rig.answers.wait(first, 1, PLAIN)
     second = rig.wait(FETCH)
-    rig.answers.give([b"head", pieces[0]], 3, FETCH)
+    rig.answers.send([b"head", pieces[0]], 3, FETCH)
     second.complete([b"head", pieces[1]])
     assert rig.budget.used == 2 * (8 + 4) + WEIGHT
     rig.answers.close()
@@ -174,7 +174,7 @@ def test_slices_that_are_held_are_not_counted_and_let_go_with_the_connection() -
 def test_closing_twice_frees_once() -> None:
     rig = Rig()
     rig.wait()
-    rig.answers.give(b"held", 2, PLAIN)
+    rig.answers.send(b"held", 2, PLAIN)
     rig.answers.close()
     rig.answers.close()
     assert rig.budget.used == 0
@@ -184,7 +184,7 @@ def test_an_answer_that_cannot_be_encoded_ends_the_connection_and_nothing_behind
     rig = Rig()
     first, second = rig.wait(), rig.wait(FETCH)
     piece = Piece()
-    rig.answers.give([b"third", piece], 3, FETCH)
+    rig.answers.send([b"third", piece], 3, FETCH)
     second.complete(b"")
     first.complete(ValueError("bug"))
     rig.turn()

@@ -76,14 +76,14 @@ def test_the_gate_opens_for_good() -> None:
 def test_nobody_waits_until_it_is_too_late_to_renew_a_session() -> None:
     rig = Rig()
     rig.prove()
-    assert rig.one.bounded(500) == 500
+    assert rig.one.cap_wait_ms(500) == 500
     rig = Rig(reauth_ms=5000)
     rig.prove()
-    assert rig.one.bounded(500) == 500
+    assert rig.one.cap_wait_ms(500) == 500
     rig.now_ms = 4400
-    assert rig.one.bounded(500) == 300
+    assert rig.one.cap_wait_ms(500) == 300
     rig.now_ms = 6000
-    assert rig.one.bounded(500) == 0
+    assert rig.one.cap_wait_ms(500) == 0
 
 
 def test_a_session_ends_and_is_renewed() -> None:

@@ -330,7 +330,7 @@ def test_who_does_not_take_its_answers_costs_the_stop_half_its_time(tmp_path: Pa
         with broker.connect() as wire, broker.connect() as other:
             topic = new_topic(other, 2000)
             request = MetadataRequest([MetadataRequestTopic(name=topic.name)])
-            while not broker.on_loop(lambda: broker.broker._connections.has_unsent_answers):
+            while not broker.on_loop(lambda: broker.broker._connections.has_unsent_responses):
                 wire.send(request, 12)
             assert broker.stop() == (directory / CLEAN).exists()
         return broker.clean

@@ -135,5 +135,5 @@ def test_super_users_are_written_with_their_type() -> None:
     ],
 )
 def test_super_users_who_are_hardly_meant(users: str, doubt: str | None) -> None:
-    found = table(BrokerConfig)["super.users"].doubts(users)
+    found = table(BrokerConfig)["super.users"].warning_for(users)
     assert found == doubt or (doubt is not None and doubt in (found or ""))

@@ -132,10 +132,10 @@ class Member:
         self.held_bytes = held_bytes
         self.why = why
         self.calls: list[str] = []
-        self.has_unsent_answers = False
+        self.has_unsent_responses = False
         self.connections: Connections
 
-    def overdue(self, now_ms: int) -> str:
+    def timeout_reason(self, now_ms: int) -> str:
         self.calls.append(f"asked at {now_ms}")
         return self.why
 
@@ -265,9 +265,9 @@ def test_nobody_is_dropped_for_bytes_that_nobody_holds() -> None:
 def test_quiet_and_end_reach_everyone() -> None:
     members = [Member(), Member()]
     connections, _ = connections_of(*members)
-    assert not connections.has_unsent_answers
-    members[1].has_unsent_answers = True
-    assert connections.has_unsent_answers
+    assert not connections.has_unsent_responses
+    members[1].has_unsent_responses = True
+    assert connections.has_unsent_responses
     connections.quiesce()
     connections.close()
     assert connections.quiescing

@@ -31,7 +31,7 @@ def context(**services: Any) -> Context:
 def test_quotas_remember_names_of_a_bounded_length() -> None:
     ctx = context()
     ctx.principal, ctx.client_id = "User:alice", "x" * 30_000
-    assert ctx.who == ("alice", "x" * 1000)
+    assert ctx.quota_identity == ("alice", "x" * 1000)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_who_leads(topic: str, topic_id: bytes, index: int, leader: tuple[int, i
     ],
 )
 def test_why_a_partition_is_not_here(topic: str, index: int, code: ErrorCode) -> None:
-    assert context().why_not_here(topic, index) == code
+    assert context().not_leader_error(topic, index) == code
 
 
 def test_where_clients_are_told_to_go() -> None:

@@ -21,7 +21,7 @@ from tests.support.members import wait_until
 
 def test_a_cut_holds_files_until_it_is_released_or_its_owner_went(tmp_path: Path) -> None:
     with controlled(tmp_path / "data") as (running, _):
-        removals = running.broker.directories.metadata.removals
+        removals = running.broker.directories.metadata.deleter
         mode = os.stat(tmp_path / "data" / CONTROL_FILE).st_mode
         assert (stat.S_ISSOCK(mode), stat.S_IMODE(mode)) == (True, 0o600)
         with RunningBroker(str(tmp_path / "data")) as asking:
@@ -61,7 +61,7 @@ def test_there_is_room_for_a_few(tmp_path: Path) -> None:
 def test_a_hold_ends_by_itself(tmp_path: Path) -> None:
     with controlled(tmp_path) as (running, control):
         control.hold_s = 0.05
-        removals = running.broker.directories.metadata.removals
+        removals = running.broker.directories.metadata.deleter
         with RunningBroker(str(tmp_path)) as asking:
             with suppress(StorageError, OSError):
                 asking.ask("cut")

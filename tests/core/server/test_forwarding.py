@@ -125,7 +125,7 @@ def test_the_quotas_of_clients_count_behind_a_broker() -> None:
     there, clients = context(active), context(active)
     limits = {frozenset({("user", "alice")}): {"controller_mutation_rate": 0.0001}}
     quotas = ClientQuotas(QuotaConfig())
-    quotas.take_over(limits)
+    quotas.update(limits)
     clients.services.quotas = quotas
     there.services.of_clients = clients.services
     assert there.services.controller_table is not None

@@ -24,7 +24,7 @@ class Rig:
         self.asked: list[tuple[Any, Callable[[Outcome], None]]] = []
         self.offset = 17
         self.alone = False
-        self.life = LifeCycle(3, self, self.schedule.later, lambda: self.offset, INTERVAL_MS, lambda: self.alone)
+        self.lifecycle = LifeCycle(3, self, self.schedule.later, lambda: self.offset, INTERVAL_MS, lambda: self.alone)
 
     def ask(self, request: Any, then: Callable[[Outcome], None], _timeout_ms: int) -> None:
         self.asked.append((request, then))
@@ -44,27 +44,27 @@ def heartbeat(**fields: bool) -> BrokerHeartbeatResponse:
 
 def running() -> Rig:
     rig = Rig()
-    rig.life.resume(5)
+    rig.lifecycle.resume(5)
     return rig
 
 
 def test_from_registration_to_serving() -> None:
     rig = Rig()
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.register(REGISTRATION)
     assert rig.answer(BrokerRegistrationResponse(broker_epoch=40)) is REGISTRATION
     rig.offset = 41
     first = rig.answer(heartbeat(is_caught_up=False), 10)
     assert (first.broker_id, first.broker_epoch, first.current_metadata_offset, first.want_fence) == (3, 40, 17, True)
     assert rig.answer(heartbeat(is_caught_up=True)).current_metadata_offset == 41
-    assert rig.life.caught_up.done
+    assert rig.lifecycle.caught_up.done
     rig.schedule.run(10)
     rig.answer(heartbeat(is_caught_up=True))
     assert not rig.asked  # fenced until it says that it is ready
-    rig.life.ready()
+    rig.lifecycle.ready()
     assert not rig.answer(heartbeat(is_caught_up=True, is_fenced=True), 10).want_fence
-    assert not rig.life.unfenced.done
+    assert not rig.lifecycle.unfenced.done
     rig.answer(heartbeat(is_caught_up=True, is_fenced=False))
-    assert (rig.life.unfenced.done, rig.life.state) == (True, State.RUNNING)
+    assert (rig.lifecycle.unfenced.done, rig.lifecycle.state) == (True, State.RUNNING)
     rig.schedule.run(INTERVAL_MS - 1)
     assert not rig.asked
     rig.schedule.run(1)
@@ -73,70 +73,70 @@ def test_from_registration_to_serving() -> None:
 
 def test_a_registration_that_is_refused_is_tried_again() -> None:
     rig = Rig()
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.register(REGISTRATION)
     rig.answer(BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION), 250)
     rig.answer(LinkFailure.TIMED_OUT, 250)
     assert rig.answer(BrokerRegistrationResponse(broker_epoch=1)) is REGISTRATION
-    assert rig.life.epoch == 1
+    assert rig.lifecycle.epoch == 1
 
 
 def test_a_controller_that_waits_for_an_ended_process_is_told() -> None:
     """As Apache Kafka's does, until the session is over: others are to lead its partitions meanwhile."""
     rig = Rig()
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.register(REGISTRATION)
     duplicate = BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION)
     rig.answer(duplicate, 250)  # the metadata does not say yet who is registered
-    rig.life.predecessor = lambda: 12
+    rig.lifecycle.predecessor = lambda: 12
     assert rig.answer(duplicate) is REGISTRATION
     told = rig.answer(heartbeat(is_fenced=True), 250)
     assert (told.broker_id, told.broker_epoch, told.want_fence, told.want_shut_down) == (3, 12, True, False)
     assert rig.answer(duplicate, 250) is REGISTRATION
     assert rig.answer(BrokerRegistrationResponse(broker_epoch=40)) is REGISTRATION  # it was told once
-    assert rig.life.epoch == 40
+    assert rig.lifecycle.epoch == 40
 
 
 def test_a_broker_that_leaves_waits_for_its_release() -> None:
     rig = running()
-    rig.life.leave()
+    rig.lifecycle.begin_controlled_shutdown()
     assert rig.answer(heartbeat(should_shut_down=False), 50).want_shut_down
-    assert not rig.life.released.done
+    assert not rig.lifecycle.released.done
     rig.answer(heartbeat(should_shut_down=True), 10 * INTERVAL_MS)
-    assert rig.life.released.done
+    assert rig.lifecycle.released.done
     assert not rig.asked
 
 
 def test_a_broker_that_stands_aside_wants_to_be_fenced_meanwhile() -> None:
     rig = running()
-    rig.life.stand_aside(True)
+    rig.lifecycle.request_fencing(True)
     assert rig.answer(heartbeat(is_fenced=True), INTERVAL_MS - 1).want_fence
-    rig.life.stand_aside(True)
+    rig.lifecycle.request_fencing(True)
     assert not rig.asked
-    rig.life.stand_aside(False)
+    rig.lifecycle.request_fencing(False)
     assert not rig.answer(heartbeat(is_fenced=False)).want_fence
 
 
 def test_a_broker_does_not_stand_aside_before_its_start_is_over() -> None:
     rig = Rig()
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.register(REGISTRATION)
     rig.answer(BrokerRegistrationResponse(broker_epoch=1))
-    rig.life.stand_aside(True)
-    rig.life.ready()
+    rig.lifecycle.request_fencing(True)
+    rig.lifecycle.ready()
     rig.answer(heartbeat(is_caught_up=True))
     assert not rig.answer(heartbeat(is_caught_up=True)).want_fence
 
 
 def test_a_broker_that_never_served_has_nothing_to_hand_over() -> None:
     rig = Rig()
-    rig.life.leave()
-    assert rig.life.released.done
+    rig.lifecycle.begin_controlled_shutdown()
+    assert rig.lifecycle.released.done
 
 
 def test_news_do_not_wait_for_the_next_heartbeat() -> None:
     rig = running()
-    rig.life.offline.append(b"d" * 16)
-    rig.life.hurry()
-    rig.life.cordoned = [b"c" * 16]
-    rig.life.hurry()
+    rig.lifecycle.offline.append(b"d" * 16)
+    rig.lifecycle.run_now()
+    rig.lifecycle.cordoned = [b"c" * 16]
+    rig.lifecycle.run_now()
     first = rig.answer(heartbeat(is_fenced=False))
     assert (first.offline_log_dirs, first.cordoned_log_dirs) == ([b"d" * 16], None)
     assert rig.answer(heartbeat(is_fenced=False)).cordoned_log_dirs == [b"c" * 16]
@@ -152,11 +152,11 @@ def test_a_lost_heartbeat_is_soon_followed_by_another() -> None:
 
 def test_a_broker_that_was_replaced_by_a_late_registration_registers_again() -> None:
     rig = Rig()
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.register(REGISTRATION)
     rig.answer(BrokerRegistrationResponse(broker_epoch=40))
     stale = BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
     assert isinstance(rig.answer(stale, 250), BrokerHeartbeatRequest)
-    rig.life.replaced = lambda: True  # the metadata says so by now
+    rig.lifecycle.replaced = lambda: True  # the metadata says so by now
     assert isinstance(rig.answer(stale, 250), BrokerHeartbeatRequest)
     assert rig.answer(BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION), 250) is (
         REGISTRATION
@@ -167,10 +167,10 @@ def test_a_broker_that_was_replaced_by_a_late_registration_registers_again() -> 
 
 def test_a_running_broker_that_was_unregistered_registers_again() -> None:
     rig = Rig()
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.register(REGISTRATION)
     rig.answer(BrokerRegistrationResponse(broker_epoch=40))
     stale = BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
-    rig.life.forgotten = lambda: True
+    rig.lifecycle.is_unregistered = lambda: True
     assert isinstance(rig.answer(stale, 250), BrokerHeartbeatRequest)
     assert rig.answer(BrokerRegistrationResponse(broker_epoch=50)) is REGISTRATION
     assert rig.answer(heartbeat(is_caught_up=True)).broker_epoch == 50
@@ -178,10 +178,10 @@ def test_a_running_broker_that_was_unregistered_registers_again() -> None:
 
 def test_a_broker_that_was_unregistered_ends_without_a_release() -> None:
     rig = running()
-    rig.life.forgotten = lambda: True
-    rig.life.leave()
+    rig.lifecycle.is_unregistered = lambda: True
+    rig.lifecycle.begin_controlled_shutdown()
     rig.answer(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), INTERVAL_MS)
-    assert rig.life.released.done
+    assert rig.lifecycle.released.done
     assert not rig.asked
 
 
@@ -195,7 +195,7 @@ def test_a_running_broker_that_is_fenced_is_soon_heard_again() -> None:
 def test_a_broker_that_is_alone_needs_no_heartbeats_until_somebody_joins() -> None:
     rig = Rig()
     rig.alone = True
-    rig.life.resume(5)
+    rig.lifecycle.resume(5)
     rig.schedule.run(10 * INTERVAL_MS)
     assert not rig.asked
     rig.alone = False
@@ -208,17 +208,17 @@ def test_a_broker_that_is_alone_needs_no_heartbeats_until_somebody_joins() -> No
 def test_a_broker_that_is_alone_leaves_at_once() -> None:
     rig = Rig()
     rig.alone = True
-    rig.life.resume(5)
-    rig.life.leave()
-    assert rig.life.released.done
+    rig.lifecycle.resume(5)
+    rig.lifecycle.begin_controlled_shutdown()
+    assert rig.lifecycle.released.done
     assert not rig.asked
 
 
 def test_the_epoch_is_told() -> None:
     rig = Rig()
     epochs: list[int] = []
-    rig.life.on_epoch = epochs.append
-    rig.life.register(REGISTRATION)
+    rig.lifecycle.on_epoch = epochs.append
+    rig.lifecycle.register(REGISTRATION)
     rig.answer(BrokerRegistrationResponse(broker_epoch=40))
     assert epochs == [40]
-    assert rig.life.registered.done
+    assert rig.lifecycle.registered.done

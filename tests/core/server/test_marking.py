@@ -146,5 +146,5 @@ def test_partitions_that_nobody_leads_are_tried_again() -> None:
     brokers = Brokers()
     for index in (2, 3):
         assert brokers.writer.write(("orders", index), MARKER).value is ErrorCode.NOT_LEADER_OR_FOLLOWER
-    assert brokers.writer.write_here(("orders", 0), MARKER).value is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert brokers.writer.write_local(("orders", 0), MARKER).value is ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert not brokers.sent

@@ -42,14 +42,14 @@ def broker(controller_port: int, tmp_path_factory: pytest.TempPathFactory) -> It
 def test_this_node_asks_itself(broker: InProcess) -> None:
     answers: list[Any] = []
     member = broker.broker.member
-    request = AllocateProducerIdsRequest(1, member.life.epoch)
+    request = AllocateProducerIdsRequest(1, member.lifecycle.epoch)
     broker.on_loop(lambda: member.channel("test").ask(request, answers.append, 30_000))
     wait_until("the answer is there", lambda: bool(answers))
     assert (answers[0].error_code, answers[0].producer_id_len) == (ErrorCode.NONE, 1000)
 
 
 def test_its_broker_is_registered_and_needs_no_heartbeats(broker: InProcess) -> None:
-    life = broker.broker.member.life
+    life = broker.broker.member.lifecycle
     assert life.state is State.RUNNING
     assert life.epoch == broker.broker.controller.image.brokers[1].epoch
 
@@ -59,7 +59,7 @@ def test_other_nodes_reach_the_controller(broker: InProcess, controller_port: in
         keys = {each.api_key for each in wire.call(ApiVersionsRequest(), ApiVersionsResponse, 0).api_keys}
         assert {52, 62, 63} <= keys
         assert 0 not in keys
-        epoch = broker.broker.member.life.epoch
+        epoch = broker.broker.member.lifecycle.epoch
         answer = wire.call(AllocateProducerIdsRequest(1, epoch), AllocateProducerIdsResponse, 0)
         assert answer.error_code == ErrorCode.NONE
         stale = wire.call(BrokerHeartbeatRequest(1, epoch + 1000), BrokerHeartbeatResponse, 1)
@@ -108,21 +108,23 @@ def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
     with InProcess(tmp_path) as broker:
         member, controller = broker.broker.member, broker.broker.controller
         image = controller.image
-        assert member.life.predecessor() == -1  # it is this process that is registered
+        assert member.lifecycle.predecessor() == -1  # it is this process that is registered
 
         def introduce(directory: bytes) -> None:
-            member.introduce(Registration(1, b"another process!", (), {}, (directory,)), image.cluster_id, -1)
+            member.registration_request(
+                Registration(1, b"another process!", (), {}, (directory,)), image.cluster_id, -1
+            )
 
         (own,) = image.brokers[1].directories
         introduce(own)
-        assert member.life.predecessor() == -1  # nobody waits for it
+        assert member.lifecycle.predecessor() == -1  # nobody waits for it
         topic = bytes([7] * 16)
         partition = PartitionRecord(0, topic, [1, 2], [1, 2], leader=2, directories=[own, own])
         broker.on_loop(lambda: controller.writer.append([TopicRecord(name="t", topic_id=topic), partition]))
         wait_until("the topic is there", lambda: "t" in controller.image.topics_by_name)
-        assert member.life.predecessor() == image.brokers[1].epoch
+        assert member.lifecycle.predecessor() == image.brokers[1].epoch
         introduce(b"its own, of now!")
-        assert member.life.predecessor() == -1  # two processes have one id: the other one may live
+        assert member.lifecycle.predecessor() == -1  # two processes have one id: the other one may live
 
 
 def test_a_broker_learns_the_epoch_that_a_repeated_request_gave_it() -> None:
@@ -133,7 +135,7 @@ def test_a_broker_learns_the_epoch_that_a_repeated_request_gave_it() -> None:
         machine.start()
     world.run(8000)
     other, _, active = sorted((each.broker for each in world.machines.values()), key=_has_active_controller)
-    life, id = other.member.life, other.controller.broker_id
+    life, id = other.member.lifecycle, other.controller.broker_id
     before = life.epoch
     active.controller.unregister_broker(id)
     active.controller.membership.register_broker(life._registration)

@@ -29,7 +29,7 @@ def test_pauses_of_the_garbage_collector_are_timed_while_somebody_watches() -> N
 
     gc.collect()
     assert pauses() == 0
-    process.watch_garbage()
+    process.watch_gc()
     gc.collect()
     process.close()
     counted = pauses()

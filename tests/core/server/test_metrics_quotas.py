@@ -53,7 +53,7 @@ def test_rates_and_what_was_held_back() -> None:
 
 def test_time_has_no_bytes() -> None:
     quotas = with_quotas({frozenset({("client-id", "app")}): {REQUEST: 1.0}})
-    assert client(quotas, "alice", "app").decided(0, 2_000_000_000) > 0
+    assert client(quotas, "alice", "app").record_request_time(0, 2_000_000_000) > 0
     page, _ = page_of(quotas, 0)
     assert page.labels_of(RATE) == []
     assert page.get(THROTTLE, resource="Request", user="", clientId="app") == 1000

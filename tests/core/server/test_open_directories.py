@@ -71,7 +71,7 @@ def partitions(broker: InProcess, topic: Topic) -> list[PartitionImage]:
 
 
 def homes(broker: InProcess, topic: Topic, count: int) -> list[str]:
-    found = [broker.broker.directories.home(topic.name, index) for index in range(count)]
+    found = [broker.broker.directories.directory_of(topic.name, index) for index in range(count)]
     return [Path(home.path).name for home in found if home is not None]
 
 

@@ -36,7 +36,7 @@ class Told:
 
 def test_what_a_controller_did_not_commit_is_told_to_the_next_one() -> None:
     told = Told()
-    told.placements.tell({ONE: HERE})
+    told.placements.report({ONE: HERE})
     assert told.answer(LOST) == {ONE: HERE}
     told.wait(RETRY_MS - 1)
     assert told.asked == []
@@ -48,8 +48,8 @@ def test_what_a_controller_did_not_commit_is_told_to_the_next_one() -> None:
 
 def test_the_newest_directory_counts() -> None:
     told = Told()
-    told.placements.tell({ONE: HERE, TWO: HERE})
-    told.placements.tell({ONE: THERE})
+    told.placements.report({ONE: HERE, TWO: HERE})
+    told.placements.report({ONE: THERE})
     assert len(told.asked) == 1
     told.answer(LOST)
     told.wait(RETRY_MS)
@@ -58,8 +58,8 @@ def test_the_newest_directory_counts() -> None:
 
 def test_what_comes_while_a_request_is_out_goes_with_the_next() -> None:
     told = Told()
-    told.placements.tell({ONE: HERE})
-    told.placements.tell({TWO: HERE})
+    told.placements.report({ONE: HERE})
+    told.placements.report({TWO: HERE})
     assert told.answer(True) == {ONE: HERE}
     assert told.answer(True) == {TWO: HERE}
     assert told.asked == []

@@ -53,5 +53,5 @@ def test_what_is_spared_is_counted_too(steps: list[tuple[int, float]], samples: 
     for passed_ms, amount in steps:
         now_ms += passed_ms
         plain.record(amount, now_ms)
-        wait_ms = 0 if quick.spares(amount, limit, now_ms) else quick.use(amount, limit, now_ms)
+        wait_ms = 0 if quick.record_if_below(amount, limit, now_ms) else quick.use(amount, limit, now_ms)
         assert wait_ms == plain.wait_ms(limit, now_ms)

@@ -32,7 +32,7 @@ LEVELS: list[QuotaEntity] = [
 
 def with_quotas(quotas: dict[QuotaEntity, dict[str, float]], **config: int) -> ClientQuotas:
     made = ClientQuotas(QuotaConfig(**config))
-    assert made.take_over(quotas)
+    assert made.update(quotas)
     return made
 
 
@@ -71,8 +71,8 @@ def test_requests_count_their_bytes_and_their_time() -> None:
     assert begun is not None
     assert begun[0] == 0
     assert held_ms(alice, 1000) == 90_000
-    assert alice.decided(90_000, 0) == 90_000
-    assert bob.decided(0, 10**9) == 1000
+    assert alice.record_request_time(90_000, 0) == 90_000
+    assert bob.record_request_time(0, 10**9) == 1000
 
 
 def test_most_requests_are_done_with_once_they_are_counted() -> None:
@@ -97,13 +97,13 @@ def test_who_comes_near_the_limit_is_held_back_by_the_clock() -> None:
 def test_a_limit_is_looked_up_again_once_there_are_others() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0}})
     before = client(quotas, *WHO).epoch
-    quotas.take_over({frozenset({("user", None)}): {PRODUCE: 20.0}})
+    quotas.update({frozenset({("user", None)}): {PRODUCE: 20.0}})
     assert quotas.epoch != before
 
 
 def test_records_beyond_the_rate_are_not_given() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {FETCH: 10.0}})
-    assert quotas.readable(WHO) == 100
+    assert quotas.max_fetch_bytes(WHO) == 100
     assert quotas.read(WHO, 100, 0, 0) == 0
     assert quotas.read(WHO, 50, 0, 0) == 5000
     assert quotas.read(WHO, 50, 0, 0) == 5000, "what was not given does not count"
@@ -115,7 +115,7 @@ def test_records_beyond_the_rate_are_not_given() -> None:
 def test_limits_that_are_no_numbers_limit_nobody(limit: float) -> None:
     quotas = with_quotas({entity: dict.fromkeys((PRODUCE, FETCH, MUTATION, REQUEST), limit) for entity in LEVELS})
     assert held_ms(client(quotas, *WHO), 1 << 40) == 0
-    assert (quotas.readable(WHO) or 0) > 1 << 40
+    assert (quotas.max_fetch_bytes(WHO) or 0) > 1 << 40
     assert quotas.read(WHO, 1 << 40, 0, 0) == 0
     assert quotas.mutations(WHO, 0, strict=True).admit(1000) is None
     addresses = with_quotas({frozenset({("ip", None)}): {CONNECTION: limit}})
@@ -180,6 +180,6 @@ def test_clients_with_ever_new_names_take_no_more_memory() -> None:
 
 def test_no_quotas_any_more() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0}})
-    assert not quotas.take_over({})
+    assert not quotas.update({})
     assert held_ms(client(quotas, *WHO), 10**9) == 0
     assert quotas.may_connect("::1", 0)

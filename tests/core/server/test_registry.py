@@ -57,13 +57,13 @@ def test_a_handler_can_be_exchanged_for_one_table_alone() -> None:
     def instead(_ctx: object, _request: object, _version: int) -> None:
         return None
 
-    table.put_handler(heartbeat, instead)
-    assert table.own_handler(heartbeat) is own
+    table.set_handler(heartbeat, instead)
+    assert table.unwrapped_handler(heartbeat) is own
     later, elsewhere = table.resolve(heartbeat, 1), other.resolve(heartbeat, 1)
     assert later is not None
     assert elsewhere is not None
     assert (seen.handle, later.handle, elsewhere.handle) == (instead, instead, own)
-    table.put_handler(heartbeat, own)
+    table.set_handler(heartbeat, own)
     assert (seen.handle, later.handle) == (own, own)
 
 
@@ -82,10 +82,10 @@ def test_a_handler_may_read_its_requests_in_its_own_way() -> None:
     endpoint, usual = table.resolve(key, 4), table.handler(key)
     assert endpoint is not None
     usual_decode = endpoint.decode
-    table.put_handler(key, own)
+    table.set_handler(key, own)
     assert endpoint.decode(memoryview(b""), 0, 9) == (4, 9)
     assert endpoint.timed().decode is usual_decode
-    table.put_handler(key, usual)
+    table.set_handler(key, usual)
     assert endpoint.decode is usual_decode
 
 
@@ -95,7 +95,7 @@ def test_how_long_a_client_is_held_back_is_told_in_encoded_answers_too() -> None
     assert endpoint.encode is not None
     answer = ProduceResponse()
     for form in (answer, endpoint.encode(answer)):
-        assert endpoint.tells_throttle(form)
+        assert endpoint.has_throttle_time(form)
         assert endpoint.throttled(form, 70) == ProduceResponse(throttle_time_ms=70)
     assert answer.throttle_time_ms == 0, "it may be somebody else's as well"
-    assert not endpoint.tells_throttle(None)
+    assert not endpoint.has_throttle_time(None)

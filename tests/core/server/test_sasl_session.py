@@ -227,11 +227,11 @@ def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcess) 
         member = leader.call(join, JoinGroupResponse, 3).member_id
         joining = wire.send(join, 3)
         sessions = broker.broker._connections._sessions
-        wait_until("it waits", lambda: broker.on_loop(lambda: any(each._answers.queue for each in sessions)))  # type: ignore[attr-defined]
+        wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
         broker.on_loop(lambda: [_an_hour_ago(each) for each in sessions])
         renewing = wire.send(SaslHandshakeRequest("PLAIN"), 1)
         wire.wait_delivered()
-        broker.on_loop(lambda: [each._session_over() for each in list(sessions) if each._answers.queue])  # type: ignore[attr-defined]
+        broker.on_loop(lambda: [each._session_expired() for each in list(sessions) if each._responses.queue])  # type: ignore[attr-defined]
         assert leader.call(LeaveGroupRequest("outlasts", member), LeaveGroupResponse, 2).error_code == 0
         assert wire.receive(joining, JoinGroupResponse, 3).error_code == 0
         assert wire.receive(renewing, SaslHandshakeResponse, 1).error_code == 0
@@ -248,8 +248,8 @@ def test_a_fetch_does_not_outlast_the_session(broker: InProcess) -> None:
         topic = new_topic(writer)
         wire.send(fetch_request(topic, max_wait_ms=60_000), 12)
         sessions = broker.broker._connections._sessions
-        wait_until("it waits", lambda: broker.on_loop(lambda: any(each._answers.queue for each in sessions)))  # type: ignore[attr-defined]
-        broker.on_loop(lambda: [each._session_over() for each in list(sessions)])  # type: ignore[attr-defined]
+        wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
+        broker.on_loop(lambda: [each._session_expired() for each in list(sessions)])  # type: ignore[attr-defined]
         assert wire.closed_by_broker()
         handshake(writer)  # who waits for nothing may still renew it
 

@@ -155,11 +155,11 @@ def test_answers_behind_one_that_waits_come_after_it(server: Server) -> None:
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
     behind = [api_versions(wire), wire.send(MetadataRequest([]), 1), api_versions(wire)]
     session = server.session_of(wire)
-    server.until(lambda: len(session._answers.queue) == 4)
-    assert session._answers.held_bytes > 0
+    server.until(lambda: len(session._responses.queue) == 4)
+    assert session._responses.held_bytes > 0
     produce(writer, topic, BATCH)
     assert answers(wire, 4) == [waits, *behind]
-    assert (session._answers.held_bytes, len(session._answers.queue)) == (0, 0)
+    assert (session._responses.held_bytes, len(session._responses.queue)) == (0, 0)
 
 
 def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: Server) -> None:
@@ -169,9 +169,9 @@ def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: Serve
     second = wire.send(fetch_request(second_topic, max_wait_ms=20_000), 12)
     third = api_versions(wire)
     session = server.session_of(wire)
-    server.until(lambda: len(session._answers.queue) == 3)
+    server.until(lambda: len(session._responses.queue) == 3)
     produce(writer, second_topic, BATCH)
-    server.until(lambda: session._answers.queue[1][2] is None)  # held, encoded
+    server.until(lambda: session._responses.queue[1][2] is None)  # held, encoded
     produce(writer, first_topic, BATCH)
     for asked, topic in ((first, first_topic), (second, second_topic)):
         (answer,) = wire.receive(asked, FetchResponse, 12).responses
@@ -186,7 +186,7 @@ def test_reading_pauses_when_too_many_answers_are_held(tight: Server) -> None:
     behind = [wire.send(MetadataRequest([]), 1) for _ in range(40)]
     session = tight.session_of(wire)
     tight.until(lambda: session._paused)
-    assert len(session._answers.queue) == 6
+    assert len(session._responses.queue) == 6
     produce(writer, topic, BATCH)
     assert answers(wire, 41) == [waits, *behind]
 
@@ -199,7 +199,7 @@ def test_reading_pauses_when_held_answers_are_too_large(tight: Server) -> None:
     behind = [wire.send(asked, 12) for _ in range(20)]
     session = tight.session_of(wire)
     tight.until(lambda: session._paused)
-    assert len(session._answers.queue) == 2, "the bound is 1024 bytes"
+    assert len(session._responses.queue) == 2, "the bound is 1024 bytes"
     produce(writer, topic, BATCH)
     assert answers(wire, 21) == [waits, *behind]
 

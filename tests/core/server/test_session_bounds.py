@@ -44,7 +44,7 @@ def test_who_takes_no_answers_is_asked_for_no_requests(server: Server) -> None:
     wire, other = server.connect(), server.connect()
     count = ask_without_reading(server, wire, new_topic(other, 2000))
     session = server.session_of(wire)
-    assert session.has_unsent_answers
+    assert session.has_unsent_responses
     assert session.held_bytes > 0
     behind = [api_versions(wire) for _ in range(3)]
     other.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
@@ -90,7 +90,7 @@ def test_too_many_untaken_bytes_end_the_one_that_holds_the_most(tight: Server) -
     tight.until(lambda: tight.connections.count == 1)
     used, held = tight.broker.on_loop(lambda: (tight.connections.send_budget.used, one.held_bytes))
     assert used == held > 0
-    assert one.has_unsent_answers
+    assert one.has_unsent_responses
 
 
 # -- memory for requests
@@ -247,4 +247,4 @@ def test_who_writes_faster_than_the_disk_waits_and_is_not_refused(narrow: Server
     given = [wire.receive(number, ProduceResponse, 9).responses[0].partition_responses[0] for number in range(1, 61)]
     writer.join()
     assert [(part.error_code, part.base_offset) for part in given] == [(0, offset) for offset in range(60)]
-    narrow.until(lambda: narrow.connections.answers_max)
+    narrow.until(lambda: narrow.connections.responses_max)

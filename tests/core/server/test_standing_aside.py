@@ -33,8 +33,8 @@ def broker(id: int = 1) -> StandingAside:
 
 
 def wants(aside: StandingAside, seen: ClusterImage) -> bool:
-    aside.look(seen, 1, 0)
-    aside.look(seen, 1, LONG_MS)
+    aside.evaluate(seen, 1, 0)
+    aside.evaluate(seen, 1, LONG_MS)
     return aside.wanted
 
 
@@ -62,7 +62,7 @@ def test_it_stays_away_until_there_is_room() -> None:
     assert wants(aside, image(t=replicated(1, *ALL), u=ONLY_HERE))
     assert wants(aside, image(t=replicated(2, 2, 3), u=ONLY_HERE._replace(leader=NO_LEADER)))
     assert wants(aside, image(t=replicated(NO_LEADER, eligible=(2, 3))))  # it lacks records
-    aside.has_room()
+    aside.reset()
     assert not aside.wanted
 
 
@@ -77,7 +77,7 @@ def test_it_returns_to_lead_what_nobody_else_can(orphan: PartitionImage) -> None
 def test_of_replicas_that_fill_together_enough_stay() -> None:
     brokers, seen = [broker(id) for id in ALL], image(t=replicated(1, *ALL))
     for each in brokers:
-        each.look(seen, 1, 0)
+        each.evaluate(seen, 1, 0)
     assert [each.wanted for each in brokers] == [True, False, False]
     seen = image(t=replicated(2, 2, 3))
     assert [wants(each, seen) for each in brokers] == [True, False, False]

@@ -37,7 +37,7 @@ class Asking:
 
     def __init__(self) -> None:
         self.quotas = ClientQuotas(QuotaConfig())
-        self.quotas.take_over({frozenset({("user", None)}): {PRODUCE: 10.0, FETCH: 10.0}})
+        self.quotas.update({frozenset({("user", None)}): {PRODUCE: 10.0, FETCH: 10.0}})
         services = SimpleNamespace(clock=ManualClock(), fetch_sessions=FetchSessions(0, 0, bytes))
         self.ctx = Context(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 1))
         self.muted_ms: list[int] = []

@@ -100,9 +100,9 @@ def test_a_hurried_tick_comes_at_once_and_the_next_one_an_interval_later() -> No
     clock, loop, ticker = ticking(seen.append)
     ticker.start()
     clock.advance(7)
-    ticker.hurry()
+    ticker.run_now()
     assert seen == [7]
     assert [at for at, _ in loop.timers] == [7 + INTERVAL_MS]
     ticker.stop()
-    ticker.hurry()
+    ticker.run_now()
     assert seen == [7]

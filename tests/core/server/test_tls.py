@@ -187,7 +187,7 @@ def test_files_that_change_are_taken_and_broken_ones_are_not(tmp_path: Path) -> 
             replaced(site.broker, "second")
             wait_until("the new certificate is shown", lambda: shown(broker) == "CN=second")
             Path(site.broker).write_text("half a file")
-            broker.on_loop(broker.broker.tls.renew)
+            broker.on_loop(broker.broker.tls.reload)
             assert shown(broker) == "CN=second"
             assert served(old)
         assert broker.errors == []

@@ -112,10 +112,10 @@ def test_who_gets_no_answer_may_try_again(outcome: Any, code: ErrorCode) -> None
 def test_a_marker_that_came_while_a_batch_waited_is_seen() -> None:
     producers = ProducerStates()
     assert not ended_since(producers, CALLER, None)
-    producers.replay_begun(7, 1, 10, 0)
+    producers.replay_txn_begin(7, 1, 10, 0)
     known = producers.transactions[7]
     assert not ended_since(producers, CALLER, None), "another batch has begun it"
-    producers.replay_ended(7, 1, Marker(11, 5))
+    producers.replay_txn_end(7, 1, Marker(11, 5))
     assert ended_since(producers, CALLER, known)
     assert not ended_since(producers, CALLER, producers.transactions[7]), "it was the one before"
     assert not ended_since(producers, Caller(7, 2), known)

@@ -176,13 +176,13 @@ class ClassicGroup:
     ) -> None:
         """A static member rejoined without its member id: give it a new id and fence the old one."""
         old_id, leader_before = member.member_id, self.members.leader
-        self.members.answer_join(member, JoinAnswer(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
-        self.members.answer_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
+        self.members.complete_join(member, JoinAnswer(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
+        self.members.complete_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
         self._timers.cancel(self._session(old_id))
         self.members.rename(member, new_id)
         self.members.update(member, request)
         member.is_new = False
-        self._touch(member, now)
+        self._reset_session(member, now)
         if self.state is _STABLE and self.members.choose_protocol() == self.protocol:
             self._take_over(member, leader_before, request, waiter, now, out)
             return
@@ -232,8 +232,8 @@ class ClassicGroup:
         if self.state is _COMPLETING:
             for member in self.members:
                 member.assignment = b""
-                if self.members.answer_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out):
-                    self._touch(member, now)
+                if self.members.complete_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out):
+                    self._reset_session(member, now)
         self.members.unsynced.clear()
         self._timers.cancel(self._timer(TimerKind.SYNC))
         self._is_first_rebalance = self.state is _EMPTY
@@ -258,7 +258,7 @@ class ClassicGroup:
         if self.state is _PREPARING and not self._is_first_rebalance and self.members.all_joined():
             self._complete_join(now, out)
 
-    def join_time_is_up(self, now: Moment, out: Decision) -> None:
+    def on_join_timeout(self, now: Moment, out: Decision) -> None:
         """The rebalance timeout or initial delay expired: start the generation with the members that have joined."""
         if self.state is not _PREPARING:
             return
@@ -291,9 +291,9 @@ class ClassicGroup:
         self.members.unsynced = set(self.members.by_id)
         for member in self.members:
             answer = self.joined(member.member_id, with_members=member.member_id == self.members.leader)
-            self.members.answer_join(member, answer, out)
+            self.members.complete_join(member, answer, out)
             member.is_new = False
-            self._touch(member, now)
+            self._reset_session(member, now)
         self._timers.set(self._timer(TimerKind.SYNC), now.monotonic_ms + self.members.rebalance_timeout_ms())
 
     # Syncing
@@ -319,8 +319,8 @@ class ClassicGroup:
         assignments = {member_id: request.assignments.get(member_id, b"") for member_id in self.members.by_id}
         out.records.append(self._stable_record(assignments, now))
         for each in self.members:
-            if self.members.answer_sync(each, self._synced(assignments[each.member_id]), out):
-                self._touch(each, now)
+            if self.members.complete_sync(each, self._synced(assignments[each.member_id]), out):
+                self._reset_session(each, now)
 
     def _check_sync(self, request: Sync) -> ErrorCode:
         error = self.members.check(request.member_id, request.instance_id)
@@ -332,7 +332,7 @@ class ClassicGroup:
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
-    def sync_time_is_up(self, now: Moment, out: Decision) -> None:
+    def on_sync_timeout(self, now: Moment, out: Decision) -> None:
         """Members of this generation that never synced are dropped."""
         if self.state not in (_COMPLETING, _STABLE) or not self.members.unsynced:
             return
@@ -348,7 +348,7 @@ class ClassicGroup:
             return error
         if generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
-        self._touch(self.members.by_id[member_id], now)
+        self._reset_session(self.members.by_id[member_id], now)
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
     def leave(self, leavers: Iterable[Leaver], now: Moment, out: Decision) -> list[Left]:
@@ -372,7 +372,7 @@ class ClassicGroup:
         self._remove(member_id, out)
         return _NONE
 
-    def session_is_over(self, member_id: str, now: Moment, out: Decision) -> None:
+    def on_session_timeout(self, member_id: str, now: Moment, out: Decision) -> None:
         """Remove a member whose session expired."""
         member = self.members.by_id.get(member_id)
         if member is None:
@@ -387,8 +387,8 @@ class ClassicGroup:
         self._timers.cancel(self._session(member_id))
         member = self.members.by_id.get(member_id)
         if member is not None:
-            self.members.answer_join(member, JoinAnswer(error=ErrorCode.UNKNOWN_MEMBER_ID), out)
-            self.members.answer_sync(member, ErrorCode.UNKNOWN_MEMBER_ID, out)
+            self.members.complete_join(member, JoinAnswer(error=ErrorCode.UNKNOWN_MEMBER_ID), out)
+            self.members.complete_sync(member, ErrorCode.UNKNOWN_MEMBER_ID, out)
         self.members.take(member_id)
 
     # Offsets
@@ -415,7 +415,7 @@ class ClassicGroup:
         """A commit of a member counts as a heartbeat."""
         member = self.members.by_id.get(member_id)
         if member is not None:
-            self._touch(member, now)
+            self._reset_session(member, now)
 
     # The log
 
@@ -452,7 +452,7 @@ class ClassicGroup:
     def loaded(self, now: Moment, out: Decision) -> None:
         """Loading is complete: give each member a full session."""
         for member in self.members:
-            self._touch(member, now)
+            self._reset_session(member, now)
         if self.state is _PREPARING:
             self._wait_for_members(now)
         elif len(self.members) > self._config.max_size:
@@ -496,7 +496,7 @@ class ClassicGroup:
         check_move(self.group_id, self.state, target)
         self.state = target
 
-    def _touch(self, member: Member, now: Moment) -> None:
+    def _reset_session(self, member: Member, now: Moment) -> None:
         self._timers.set(self._session(member.member_id), now.monotonic_ms + member.session_timeout_ms)
 
     def _session(self, member_id: str) -> TimerKey:

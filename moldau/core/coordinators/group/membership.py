@@ -128,11 +128,11 @@ class Membership:
     def wait_join(self, member: Member, waiter: Waiter, out: Decision) -> None:
         """Park a join until the next generation starts."""
         # A client that joins again has abandoned its first request; complete it to unblock that connection.
-        self.answer_join(member, JoinAnswer(error=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member.member_id), out)
+        self.complete_join(member, JoinAnswer(error=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member.member_id), out)
         member.waiting_join = waiter
         self.waiting_joins += 1
 
-    def answer_join(self, member: Member, answer: JoinAnswer, out: Decision) -> None:
+    def complete_join(self, member: Member, answer: JoinAnswer, out: Decision) -> None:
         """Complete the member's waiting join, if any."""
         if member.waiting_join is not None:
             out.reply(member.waiting_join, answer)
@@ -141,10 +141,10 @@ class Membership:
 
     def wait_sync(self, member: Member, waiter: Waiter, out: Decision) -> None:
         """Park a sync until the leader sends the assignment."""
-        self.answer_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out)
+        self.complete_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out)
         member.waiting_sync = waiter
 
-    def answer_sync(self, member: Member, answer: SyncAnswer | ErrorCode, out: Decision) -> bool:
+    def complete_sync(self, member: Member, answer: SyncAnswer | ErrorCode, out: Decision) -> bool:
         """Complete the member's waiting sync; False if there is none."""
         if member.waiting_sync is None:
             return False

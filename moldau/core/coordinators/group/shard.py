@@ -307,11 +307,11 @@ class GroupShard:
         if group is None:
             self.consumers.expire(kind, group_id, member_id, now, out)
         elif kind is TimerKind.SESSION:
-            group.session_is_over(member_id, now, out)
+            group.on_session_timeout(member_id, now, out)
         elif kind is TimerKind.JOIN:
-            group.join_time_is_up(now, out)
+            group.on_join_timeout(now, out)
         else:
-            group.sync_time_is_up(now, out)
+            group.on_sync_timeout(now, out)
         return out
 
     # The log

@@ -56,7 +56,7 @@ class TransactionCoordinator:
         self._markers = Markers(write, self._ended, self._epoch_of)
         # Unfinished `add` calls by transactional id, and the `end` calls queued after them.
         self._pending_adds: Counter[str] = Counter()
-        self._ends_behind_adds: dict[str, list[Callable[[], None]]] = {}
+        self._ends_after_adds: dict[str, list[Callable[[], None]]] = {}
         self._runtime = Runtime(
             "transaction shard",
             lambda: TransactionShard(
@@ -129,7 +129,7 @@ class TransactionCoordinator:
             behind: list[Callable[[], None]] = []
             if not self._pending_adds[name]:
                 del self._pending_adds[name]
-                behind = self._ends_behind_adds.pop(name, behind)
+                behind = self._ends_after_adds.pop(name, behind)
             result.complete(error)
             for go_on in behind:
                 go_on()
@@ -154,7 +154,7 @@ class TransactionCoordinator:
             return ErrorCode.INVALID_REQUEST
         if name in self._pending_adds:
             result: Pending[Any] = Pending()
-            self._ends_behind_adds.setdefault(name, []).append(
+            self._ends_after_adds.setdefault(name, []).append(
                 lambda: when_answered(self.end(name, caller, commit=commit, version=version), result.complete)
             )
             return result
@@ -197,7 +197,7 @@ class TransactionCoordinator:
         return {state.shown: found[state] for state in LASTING}
 
     @property
-    def ends_under_way(self) -> int:
+    def pending_marker_count(self) -> int:
         """The number of transactions whose markers are being written."""
         return len(self._markers)
 

@@ -44,7 +44,7 @@ class CleanedSegment:
         self.max_timestamp = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
         self._handle = -1
-        self.give_up()  # leftovers of an earlier attempt
+        self.discard()  # leftovers of an earlier attempt
         self._handle = self._files.open_write(self._path(LOG_SUFFIX))
 
     def add(self, batch: bytes, last_offset: int, max_timestamp: int) -> int:
@@ -76,7 +76,7 @@ class CleanedSegment:
         self._files.sync_directory(self._directory)
         return written + len(self._index) + len(self._times)
 
-    def give_up(self) -> None:
+    def discard(self) -> None:
         """Close the file and remove what was written."""
         if self._handle >= 0:
             self._files.close(self._handle)

@@ -112,7 +112,7 @@ class LogCleaner:
         self._config = config
         self._directories = directories
         self._marks: dict[LogDirectory, dict[PartitionLog, _Mark]] = {}
-        self._troubles: dict[PartitionLog, _Trouble] = {}
+        self._backoffs: dict[PartitionLog, _Trouble] = {}
         self._round: _Round | None = None
         self._due_ms = 0
         self._stopped = False
@@ -124,12 +124,12 @@ class LogCleaner:
         if self._stopped:
             return
         if running is not None:
-            if running.done is None and not running.given_up and self._overtaken(running):
-                self._give_up(running)
+            if running.done is None and not running.given_up and self._is_obsolete(running):
+                self._abort(running)
         elif now_ms >= self._due_ms:
             self._start_next(now_ms)
 
-    def cleans(self, log: PartitionLog) -> bool:
+    def is_cleaning(self, log: PartitionLog) -> bool:
         """Whether `log` is being cleaned, so that its files may change any moment."""
         return self._round is not None and self._round.log is log
 
@@ -146,7 +146,7 @@ class LogCleaner:
         self.stats.looked_ms = now_ms
         if not config.enable or not config.threads:
             return
-        due = in_turn(self._look(now_ms))
+        due = in_turn(self._candidates(now_ms))
         for each in due:
             settled = each._replace(dirt=_settled(each))
             if is_due(settled.log, settled.dirt):
@@ -156,15 +156,15 @@ class LogCleaner:
             _settle(due[0].directory)
             self._due_ms = now_ms + min(SETTLE_MS, config.backoff_ms)
 
-    def _look(self, now_ms: int) -> list[Found]:
+    def _candidates(self, now_ms: int) -> list[Found]:
         """All compacted logs that are not in backoff, with their dirty ranges."""
         wall_ms = self._clock.wall_ms()
         found: list[Found] = []
-        waiting = {log: trouble for log, trouble in self._troubles.items() if trouble.until_ms > now_ms}
+        waiting = {log: trouble for log, trouble in self._backoffs.items() if trouble.until_ms > now_ms}
         for directory in self._directories():
             if directory.offline:
                 continue
-            marks = self._marks_of(directory)
+            marks = self._clean_offsets_of(directory)
             for log in list(directory.logs.values()):
                 if len(log.segments) == 1 or not log.config.compacted or log in waiting:
                     continue
@@ -179,12 +179,12 @@ class LogCleaner:
                     found.append(Found(directory, log, dirt_of(log, cleaned_to, wall_ms)))
                 except OSError as error:
                     logger.warning("%s: cannot compute its dirty ratio: %s", log.directory, error)
-        self._troubles = {log: trouble for log, trouble in self._troubles.items() if not log.deleted}
+        self._backoffs = {log: trouble for log, trouble in self._backoffs.items() if not log.deleted}
         self.stats.uncleanable = len(waiting)
         self.stats.dirtiest = max((each.dirt.ratio for each in found), default=0.0)
         return found
 
-    def _marks_of(self, directory: LogDirectory) -> dict[PartitionLog, _Mark]:
+    def _clean_offsets_of(self, directory: LogDirectory) -> dict[PartitionLog, _Mark]:
         """The clean offsets of a directory's logs, after dropping deleted logs."""
         marks = self._marks.get(directory)
         if marks is None:
@@ -229,14 +229,14 @@ class LogCleaner:
         )
         by_base = {segment.base_offset: segment for segment in segments}
         running = self._round = _Round(directory, log, job, log.generation, now_ms, by_base)
-        self._child.clean(job, partial(self._heard, running))
+        self._child.clean(job, partial(self._on_report, running))
 
-    def _heard(self, running: _Round, report: Report) -> None:
+    def _on_report(self, running: _Round, report: Report) -> None:
         if running is not self._round or running.given_up or self._stopped:
             return
         if isinstance(report, GroupDone):
             if _removes_too_much(running):
-                self._give_up(running)
+                self._abort(running)
             elif report.replaces:
                 running.replacing += 1
                 old = [running.segments[base] for base in report.bases]
@@ -261,18 +261,18 @@ class LogCleaner:
         done = running.done
         if done is None or running.replacing:
             return
-        if self._overtaken(running):
-            self._give_up(running)
+        if self._is_obsolete(running):
+            self._abort(running)
             return
         if running.problem is not None:
             self._failed(running, Failed(running.problem, corrupt=False))
             return
         log, job = running.log, running.job
         took_ms = self._clock.monotonic_ms() - running.begun_ms
-        self._troubles.pop(log, None)
+        self._backoffs.pop(log, None)
         if done.end_offset <= job.first_dirty:
             # An open transaction blocks the dirty range. Its marker may be in a segment that is not stable yet.
-            self._troubles[log] = _Trouble(0, self._clock.monotonic_ms() + self._config().backoff_ms)
+            self._backoffs[log] = _Trouble(0, self._clock.monotonic_ms() + self._config().backoff_ms)
             _settle(running.directory)
         else:
             self._marks[running.directory][log] = _Mark(done.end_offset, log.generation)
@@ -294,7 +294,7 @@ class LogCleaner:
         self._round = None
         self._due_ms = 0  # there may be more
 
-    def _overtaken(self, running: _Round) -> bool:
+    def _is_obsolete(self, running: _Round) -> bool:
         """Whether the log was deleted or truncated, lost the segments being read, or must no longer be compacted."""
         log = running.log
         if log.deleted or log.offline or log.generation != running.generation or _removes_too_much(running):
@@ -304,8 +304,8 @@ class LogCleaner:
     def _failed(self, running: _Round, failure: Failed) -> None:
         log = running.log
         still = {segment.base_offset for segment in log.segments}
-        if self._overtaken(running) or running.job.segments[0].base_offset not in still:
-            self._give_up(running)  # retention or a deletion removed the input; not an error
+        if self._is_obsolete(running) or running.job.segments[0].base_offset not in still:
+            self._abort(running)  # retention or a deletion removed the input; not an error
             return
         self.stats.failures += 1
         if failure.damaged:
@@ -314,7 +314,7 @@ class LogCleaner:
             for segment in log.segments[:-1]:
                 if segment.size and not log.files.exists(segment.path()):
                     log.mark_damaged(f"{segment.path()} is missing", running.job.upto)
-        before = self._troubles.get(log)
+        before = self._backoffs.get(log)
         times = 1 if before is None else before.times + 1
         if failure.corrupt:
             until_ms = NEVER_MS
@@ -330,10 +330,10 @@ class LogCleaner:
                 wait_ms // 1000,
                 failure.reason,
             )
-        self._troubles[log] = _Trouble(times, until_ms)
-        self._give_up(running)
+        self._backoffs[log] = _Trouble(times, until_ms)
+        self._abort(running)
 
-    def _give_up(self, running: _Round) -> None:
+    def _abort(self, running: _Round) -> None:
         """Abort the round. The next one starts after its files are deleted."""
         self._child.stop()
         running.given_up = True

@@ -144,10 +144,10 @@ class Round:
             if changed:
                 self._spent(target.finish(transactions.kept))
         except BaseException:
-            target.give_up()
+            target.discard()
             raise
         if not changed:
-            target.give_up()
+            target.discard()
         return changed
 
     def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, Header]]:

@@ -99,7 +99,7 @@ class VersionIndex:
         found = {key: ENTRY.unpack(entry)[:2] for key, entry in self._entries.items()}
         return {key: (version, offset) for key, (version, offset) in found.items() if offset >= self.start_offset}
 
-    def judge(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
+    def check_claims(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
         """Check a batch. Returns None to append it, its base offset if it is a duplicate, or a rejection.
 
         `producer_id` is given only for a transactional batch.
@@ -200,7 +200,7 @@ class VersionIndex:
         while steps and steps[0].offset < written_offset:
             steps.popleft()
 
-    def take_back(self, end_offset: int) -> None:
+    def roll_back(self, end_offset: int) -> None:
         """Roll back to `end_offset` after a failed write."""
         steps = self._steps
         while steps and steps[-1].offset >= end_offset:

@@ -157,7 +157,7 @@ class VersionKeeper:
             elif self.offset < written:
                 return  # compaction took the newest records
 
-    def lost_file(self) -> None:
+    def file_deleted(self) -> None:
         """A truncation deleted the file, so the next round must write all keys."""
         self._left = 0
         self._index.changed.update(dict.fromkeys(self._keys))

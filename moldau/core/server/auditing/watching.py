@@ -49,7 +49,7 @@ def watch(table: Table, trail: Trail, config: AuditConfig) -> None:
         if key in wanted:
             handler = _administration(api, handler, trail)
         if handler is not table.handler(key):
-            table.put_handler(key, handler)
+            table.set_handler(key, handler)
 
 
 def _codes(api: Api) -> Codes:

@@ -46,9 +46,9 @@ class Asker:
     def cluster(self, operation: Operation) -> bool:
         return self.may(operation, Resource.CLUSTER, CLUSTER_NAME)
 
-    def some_topic(self, operation: Operation) -> bool:
+    def any_topic(self, operation: Operation) -> bool:
         """Whether the operation may be allowed on at least one topic."""
-        return self._authorizer.allows_some(self._principal, self._host, operation, Resource.TOPIC)
+        return self._authorizer.allows_any_resource(self._principal, self._host, operation, Resource.TOPIC)
 
     def operations(self, resource: Resource, name: str) -> int:
         """`authorized_operations` of a resource."""
@@ -58,7 +58,7 @@ class Asker:
         """`authorized_operations` of the cluster; none without DESCRIBE on it, as in Kafka."""
         return self.operations(Resource.CLUSTER, CLUSTER_NAME) if self.cluster(Operation.DESCRIBE) else 0
 
-    def need_cluster(self, operation: Operation) -> None:
+    def require_cluster(self, operation: Operation) -> None:
         """Raises KafkaError unless the operation is allowed on the cluster."""
         if not self.cluster(operation):
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)

@@ -42,7 +42,7 @@ def cluster(operation: Operation) -> HandlerT:
 
     def guard(handler: Handler) -> Handler:
         def guarded(ctx: Context, request: Any, version: int) -> Any:
-            Asker(ctx).need_cluster(operation)
+            Asker(ctx).require_cluster(operation)
             return handler(ctx, request, version)
 
         return guarded
@@ -186,7 +186,7 @@ def init_producer_id(handler: Handler) -> Handler:
                 return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
             if request.enable2_pc and not ask.may(Operation.TWO_PHASE_COMMIT, Resource.TRANSACTIONAL_ID, name):
                 return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-        elif not ask.cluster(Operation.IDEMPOTENT_WRITE) and not ask.some_topic(Operation.WRITE):
+        elif not ask.cluster(Operation.IDEMPOTENT_WRITE) and not ask.any_topic(Operation.WRITE):
             return _no_producer(CLUSTER_DENIED)
         return handler(ctx, request, version)
 

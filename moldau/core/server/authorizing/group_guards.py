@@ -152,7 +152,7 @@ def find_coordinator(handler: Handler) -> Handler:
         ask = Asker(ctx)
         kind = kinds.get(request.key_type)
         if kind is None:
-            ask.need_cluster(Operation.CLUSTER_ACTION)
+            ask.require_cluster(Operation.CLUSTER_ACTION)
             return handler(ctx, request, version)
         code = DENIED if kind == Resource.GROUP else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         if version < KEYS_SINCE:

@@ -114,7 +114,7 @@ def guard(table: Table) -> None:
     guards = GUARDS if table.kind is ListenerKind.BROKER else {**GUARDS, **CONTROLLER_GUARDS}
     for key, api in list(table.apis.items()):
         if key in guards:
-            table.put_handler(key, with_redaction(api, guards[key](table.handler(key))))
+            table.set_handler(key, with_redaction(api, guards[key](table.handler(key))))
         else:
             log.warning("%s is disabled because it has no authorization check", api.name)
             table.remove(key)

@@ -119,7 +119,7 @@ def go_straight(table: Table) -> None:
 
     Call this last: it bypasses all other wrappers, none of which acts on such a request.
     """
-    handler, guarded = table.own_handler(PRODUCE), table.handler(PRODUCE)
+    handler, guarded = table.unwrapped_handler(PRODUCE), table.handler(PRODUCE)
 
     @reads(single_batch.decoder)
     def produce(ctx: Context, request: ProduceRequest | SingleBatch, version: int) -> Any:
@@ -141,7 +141,7 @@ def go_straight(table: Table) -> None:
                 topics.add(key)
         return (guarded if _transactional(request) else handler)(ctx, request, version)
 
-    table.put_handler(PRODUCE, produce)
+    table.set_handler(PRODUCE, produce)
 
 
 def _may_write(ctx: Context, topic: TopicProduceData) -> bool:

@@ -43,7 +43,7 @@ def add_partitions(handler: Handler) -> Handler:
     def guarded(ctx: Context, request: AddPartitionsToTxnRequest, version: int) -> Any:
         ask = Asker(ctx)
         if version >= SEVERAL_SINCE:
-            ask.need_cluster(Operation.CLUSTER_ACTION)
+            ask.require_cluster(Operation.CLUSTER_ACTION)
             return handler(ctx, request, version)
         if not _may(ask, Operation.WRITE, request.v3_and_below_transactional_id):
             return _refused(request, lambda _name, _index: DENIED)
@@ -105,7 +105,7 @@ def write_markers(handler: Handler) -> Handler:
     def guarded(ctx: Context, request: Any, version: int) -> Any:
         ask = Asker(ctx)
         if not ask.cluster(Operation.ALTER):
-            ask.need_cluster(Operation.CLUSTER_ACTION)
+            ask.require_cluster(Operation.CLUSTER_ACTION)
         return handler(ctx, request, version)
 
     return guarded

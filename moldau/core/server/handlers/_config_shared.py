@@ -44,7 +44,7 @@ def alter(ctx: Context, request: Any, alterations: Sequence[Alteration], version
                 _say(ctx, alterations[at])
         answer.complete(outcomes)
 
-    if decides_here(ctx) or ctx.at_controller:
+    if decides_here(ctx) or ctx.on_controller_listener:
         ctx.controller.alter_configs(wanted, ctx.config_view.options, validate_only=validate_only).then(decided)
     elif not left:
         decided([])
@@ -77,7 +77,7 @@ def answered(alteration: Alteration, outcome: Outcome) -> tuple[int, str | None,
 
 def _judged_here(ctx: Context, alteration: Alteration, *, validate_only: bool) -> Outcome:
     kind = alteration.resource_type
-    if kind == ResourceType.BROKER and (ctx.forwarded or ctx.at_controller):
+    if kind == ResourceType.BROKER and (ctx.forwarded or ctx.on_controller_listener):
         return None  # the named broker has validated it, or is skipped because it may be down
     if kind == ResourceType.BROKER:
         config, view = ctx.config, ctx.config_view

@@ -54,7 +54,7 @@ def go_on(ctx: Context, request: SingleFetch, version: int) -> CopyPending | Non
         return None
     partition: Partition = part.partition
     log, offset = partition.log, asked.fetch_offset
-    wait_ms = request.max_wait_ms if ctx.authentication is None else ctx.authentication.bounded(request.max_wait_ms)
+    wait_ms = request.max_wait_ms if ctx.authentication is None else ctx.authentication.cap_wait_ms(request.max_wait_ms)
     if (
         offset != log.written_offset
         or offset < log.start_offset
@@ -109,13 +109,13 @@ class CopyPending(SessionPending):
         self._part = part
         self._session = part.session
         self._loop: asyncio.AbstractEventLoop = ctx.services.loop
-        self._patient = self._gathering = self._joined = False
+        self._needs_min_bytes = self._gathering = self._joined = False
         self._look = None
         part.watch()
         session = part.session
         session.waiter = self
         self.deadline_ms = deadline_ms
-        if not 0 < session.rings_ms <= deadline_ms:
+        if not 0 < session.timer_due_ms <= deadline_ms:
             _ring_at(ctx, session, deadline_ms)
 
     def _leave(self) -> None:
@@ -162,14 +162,14 @@ class CopyPending(SessionPending):
         if records is None:
             return None
         high_watermark, start_offset = partition.high_watermark, log.start_offset
-        session.gave_records(part, high_watermark, start_offset)
+        session.mark_records_sent(part, high_watermark, start_offset)
         watermarks = (high_watermark, partition.last_stable_offset, start_offset)
         return fetched(session.id, part.topic_id, partition.index, watermarks, records)
 
 
 def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Buffer] | None:
     """The records written from `offset` on; None unless they are small and can be read at once."""
-    newest = log.newest_from(offset)
+    newest = log.last_write_from(offset)
     if newest is not None and sum(map(len, newest)) <= bytes_max:
         return newest
     try:
@@ -177,7 +177,7 @@ def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Bu
         if not isinstance(found, FileSlice):
             return None
         try:
-            return None if len(found) > COPY_MAX or found.unproven is not None else (found.read(),)
+            return None if len(found) > COPY_MAX or found.unverified is not None else (found.read(),)
         finally:
             found.release()
     except (OSError, CorruptData):
@@ -186,15 +186,15 @@ def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Bu
 
 def _ring_at(ctx: Context, session: FetchSession, at_ms: int) -> None:
     """Set the session's timer. Its fetches usually complete early, so they share one that is re-armed as it fires."""
-    session.rings_ms = at_ms
+    session.timer_due_ms = at_ms
     wait_ms = at_ms - ctx.services.replicas.now_ms
     ctx.services.loop.call_later(max(wait_ms, 1) / 1000, _ring, ctx, session, at_ms)
 
 
 def _ring(ctx: Context, session: FetchSession, at_ms: int) -> None:
-    if session.rings_ms != at_ms:
+    if session.timer_due_ms != at_ms:
         return  # an earlier time was set since
-    session.rings_ms = 0
+    session.timer_due_ms = 0
     waiter = session.waiter
     if type(waiter) is CopyPending:
         if waiter.deadline_ms <= ctx.services.replicas.now_ms:

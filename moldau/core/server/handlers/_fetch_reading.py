@@ -76,13 +76,13 @@ class Reading:
         "ctx",
         "enough",
         "follower",
+        "offset_unrecorded",
         "partitions",
-        "positions_count",
+        "records_follower_offsets",
         "request",
         "response",
         "size",
         "syncing",
-        "unheard",
         "version",
     )
 
@@ -94,8 +94,8 @@ class Reading:
         self.bytes_min = min(request.min_bytes, self._bytes_max)
         follower = request.replica_id
         self.follower = follower if follower >= 0 else request.replica_state.replica_id  # -1 for a consumer
-        self.positions_count = False  # whether the fetch offsets update the follower's state: once per request
-        self.unheard = False  # a fetch offset is beyond the written offset, and cannot count yet
+        self.records_follower_offsets = False  # whether the fetch offsets update the follower's state: once per request
+        self.offset_unrecorded = False  # a fetch offset is beyond the written offset, and cannot count yet
         self.response = FetchResponse()
         self.partitions: dict[Replica, FetchPartition] = {}  # those that may yield records
         self.size = 0
@@ -129,7 +129,7 @@ class Reading:
     def readable(self, partition: Replica) -> int:
         """The offset up to which this client may read."""
         if self.follower >= 0:
-            return -1 if self._held_back(partition) else partition.log.written_offset
+            return -1 if self._is_throttled(partition) else partition.log.written_offset
         if self.request.isolation_level == READ_COMMITTED:
             return partition.last_stable_offset
         return partition.high_watermark
@@ -143,7 +143,7 @@ class Reading:
         """The maximum wait, shortened so that the client can re-authenticate in time."""
         authentication = self.ctx.authentication
         asked_ms = self._max_wait_ms
-        return asked_ms if authentication is None else authentication.bounded(asked_ms)
+        return asked_ms if authentication is None else authentication.cap_wait_ms(asked_ms)
 
     def wait_for_sync(self) -> None:
         """Let a fetch with a short wait and no data wait for the records that are being synced."""
@@ -197,14 +197,14 @@ class Reading:
             if not 0 <= index < len(hosted):
                 absent.append(refused(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []))
                 continue
-            partition = hosted[index] or self.copy_here(topic.topic, topic.topic_id, index)
+            partition = hosted[index] or self.follower_replica(topic.topic, topic.topic_id, index)
             if partition is None:
-                answer = self.elsewhere(topic.topic, topic.topic_id, index)
+                answer = self.not_leader(topic.topic, topic.topic_id, index)
             else:
                 self.partitions[partition] = part
                 answer = self.read_partition(partition, part)
                 if self.follower >= 0 and answer.records:
-                    self.count_copied(partition, len(answer.records))
+                    self.record_replicated_bytes(partition, len(answer.records))
             if answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0:
                 failed = True
             answers.partitions.append(answer)
@@ -223,12 +223,12 @@ class Reading:
         if log.offline:
             return refused(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         damage = log.damage
-        if damage is not None and self._would_spread(partition, damage, part.fetch_offset):
+        if damage is not None and self._would_spread_damage(partition, damage, part.fetch_offset):
             return refused(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
         if partition.closed:  # closing wakes the waiting fetches while the partition can still be looked up
-            return self.elsewhere(partition.topic, partition.topic_id, partition.index)
+            return self.not_leader(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
-            early = self._among_replicas(partition, part)
+            early = self._early_result(partition, part)
             if early is not None:
                 return early
         upto = high_watermark = partition.high_watermark
@@ -236,7 +236,9 @@ class Reading:
         stable = partition.last_stable_offset if producers.unstable else high_watermark
         isolated = self.request.isolation_level == READ_COMMITTED
         if self.follower >= 0:
-            upto = log.written_offset if not self._held_back(partition) else min(part.fetch_offset, log.written_offset)
+            upto = (
+                log.written_offset if not self._is_throttled(partition) else min(part.fetch_offset, log.written_offset)
+            )
         elif isolated:
             upto = stable
         answer = PartitionData(
@@ -294,7 +296,7 @@ class Reading:
         self.size += len(found)
         return answer
 
-    def _would_spread(self, partition: Replica, damage: Damage, offset: int) -> bool:
+    def _would_spread_damage(self, partition: Replica, damage: Damage, offset: int) -> bool:
         """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
         if damage.kind is Kind.CORRUPT:
             return False  # the read itself stops at the broken batch
@@ -306,31 +308,31 @@ class Reading:
         replaceable = not isinstance(partition, Partition) or (in_sync is not None and len(in_sync.isr) > 1)
         return replaceable and damage.start <= offset < damage.end
 
-    def _among_replicas(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
+    def _early_result(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
         """An early result: an error for an unknown follower, or a preferred read replica for a consumer."""
         if self.follower < 0:
-            return self._closer_replica(partition, part) if self.request.rack_id else None
-        unknown = self._hear_follower(partition, part)
+            return self._preferred_read_replica(partition, part) if self.request.rack_id else None
+        unknown = self._record_follower_offset(partition, part)
         return None if unknown is None else refused(partition.index, unknown)
 
-    def _held_back(self, partition: Replica) -> bool:
+    def _is_throttled(self, partition: Replica) -> bool:
         """Whether a follower gets nothing for now, since its replica is throttled."""
         peers = self.ctx.services.replicas.peers
         throttle = None if peers is None else peers.throttle_of(partition, self.follower)
         return throttle is not None and throttle.exceeded(self.ctx.services.replicas.now_ms)
 
-    def count_copied(self, partition: Replica, size: int) -> None:
+    def record_replicated_bytes(self, partition: Replica, size: int) -> None:
         """Count replicated bytes against the replication throttle."""
         peers = self.ctx.services.replicas.peers
         throttle = None if peers is None else peers.throttle_of(partition, self.follower)
         if throttle is not None:
             throttle.record(size, self.ctx.services.replicas.now_ms)
 
-    def _closer_replica(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
+    def _preferred_read_replica(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
         """Send a consumer to a replica in its rack, if there is one that has what it wants (KIP-392)."""
         peers = self.ctx.services.replicas.peers
         assert peers is not None
-        replica = peers.closest(partition, self.request.rack_id, part.fetch_offset)
+        replica = peers.preferred_read_replica(partition, self.request.rack_id, part.fetch_offset)
         if replica < 0:
             return None
         return PartitionData(
@@ -343,7 +345,7 @@ class Reading:
             records=b"",
         )
 
-    def _hear_follower(self, partition: Replica, part: FetchPartition) -> ErrorCode | None:
+    def _record_follower_offset(self, partition: Replica, part: FetchPartition) -> ErrorCode | None:
         """Record a follower's fetch offset; an error if that broker is not a replica of the partition."""
         in_sync = partition.in_sync
         if not isinstance(partition, Partition) or in_sync is None or self.follower not in in_sync.followers:
@@ -357,7 +359,7 @@ class Reading:
             partition, self.follower, self.request.replica_state.replica_epoch, offset, part.last_fetched_epoch
         ):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        if self.positions_count and log.start_offset <= offset <= log.written_offset:
+        if self.records_follower_offsets and log.start_offset <= offset <= log.written_offset:
             epoch, end_offset = part.last_fetched_epoch, offset
             if epoch >= 0:
                 epoch, end_offset = log.end_offset_for(epoch, partition.leader_epoch)
@@ -365,7 +367,7 @@ class Reading:
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
         elif log.written_offset < offset <= log.end_offset:  # both had it from the last leader
-            self.unheard = True
+            self.offset_unrecorded = True
         return None
 
     def _wrong_epoch(self, partition: Replica, epoch: int) -> PartitionData:
@@ -375,7 +377,7 @@ class Reading:
         self._hint(answer, (self.ctx.config.node_id, partition.leader_epoch))
         return answer
 
-    def copy_here(self, topic: str, topic_id: bytes, index: int) -> Replica | None:
+    def follower_replica(self, topic: str, topic_id: bytes, index: int) -> Replica | None:
         """The local follower replica of the partition, which consumers may fetch from (KIP-392)."""
         followed = self.ctx.services.replicas.followed
         if not followed or self.follower >= 0 or self.version < RACK_SINCE:
@@ -385,7 +387,7 @@ class Reading:
             topic_id = topic_id if named is None else named.id
         return followed.get((topic_id, index))
 
-    def elsewhere(self, topic: str, topic_id: bytes, index: int) -> PartitionData:
+    def not_leader(self, topic: str, topic_id: bytes, index: int) -> PartitionData:
         """The result for a partition that this broker does not lead."""
         answer = refused(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self._hint(answer, self.ctx.leader_of(topic, topic_id, index))
@@ -406,7 +408,7 @@ class FetchPending(Pending[FetchResponse]):
     A request may name 100,000 partitions, so only changed ones are checked. All are read once more for the response.
     """
 
-    __slots__ = ("_finish", "_look", "_loop", "_moved", "_patient", "_reading", "_sizes", "_timer")
+    __slots__ = ("_finish", "_look", "_loop", "_moved", "_needs_min_bytes", "_reading", "_sizes", "_timer")
 
     def __init__(
         self, reading: Reading, loop: asyncio.AbstractEventLoop, finish: Callable[[Reading], None] | None
@@ -423,7 +425,7 @@ class FetchPending(Pending[FetchResponse]):
         reading.forget()
         self._reading = reading
         self._loop = loop
-        self._patient = reading.bytes_min > 1
+        self._needs_min_bytes = reading.bytes_min > 1
         self._moved: dict[Replica, None] = {}
         self._look: asyncio.TimerHandle | None = None
         for partition in reading.partitions:
@@ -434,7 +436,7 @@ class FetchPending(Pending[FetchResponse]):
         """The readable range of `partition` has changed."""
         if self.done:
             return
-        if not self._patient:
+        if not self._needs_min_bytes:
             part = self._reading.partitions[partition]
             if part.fetch_offset < self._reading.readable(partition) or ends_wait(partition, part):
                 self._answer()

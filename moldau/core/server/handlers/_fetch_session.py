@@ -67,9 +67,9 @@ def in_session(ctx: Context, request: FetchRequest, version: int) -> Any:
         # An emptied session ends. One that grew too large starts over, if the cache has room.
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
     session.epoch = next_epoch(epoch)
-    session.registered_as(request.replica_state.replica_epoch)
+    session.set_follower_epoch(request.replica_state.replica_epoch)
     looked = SessionReading(Reading(ctx, request, version), session)
-    looked.reading.positions_count = True
+    looked.reading.records_follower_offsets = True
     looked.look()
     if looked.enough or looked.reading.wait_ms <= 0:
         return looked.finish()
@@ -137,15 +137,15 @@ class SessionReading:
             else:
                 answer = reading.read_partition(partition, part.asked)
                 if reading.follower >= 0 and answer.records:
-                    reading.count_copied(partition, len(answer.records))
+                    reading.record_replicated_bytes(partition, len(answer.records))
             if must_leave(answer):
                 failed = True
             answers.append((part, answer))
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
-        if reading.unheard:  # the follower does not name it again
-            session.doubt()
+        if reading.offset_unrecorded:  # the follower does not name it again
+            session.invalidate_offsets()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
 
     def finish(self) -> FetchResponse:
@@ -194,14 +194,14 @@ class SessionReading:
             part.known_as = _name_of(reading.ctx, part.topic_id)
         if not 0 <= index < len(hosted):
             return False, refused(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, [])
-        partition = hosted[index] or reading.copy_here(part.topic, part.topic_id, index)
+        partition = hosted[index] or reading.follower_replica(part.topic, part.topic_id, index)
         if partition is None:
-            return True, reading.elsewhere(part.topic, part.topic_id, index)
+            return True, reading.not_leader(part.topic, part.topic_id, index)
         part.partition = partition
         # The follower may have fetched before this broker became the leader, so its offset is not recorded yet.
-        counted, reading.positions_count = reading.positions_count, True
+        counted, reading.records_follower_offsets = reading.records_follower_offsets, True
         answer = reading.read_partition(partition, part.asked)
-        reading.positions_count = counted
+        reading.records_follower_offsets = counted
         return True, answer
 
 
@@ -215,7 +215,7 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
         "_looked",
         "_loop",
         "_moved",
-        "_patient",
+        "_needs_min_bytes",
         "_session",
         "_sizes",
         "_timer",
@@ -227,7 +227,7 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
         self._session = looked.session
         self._loop = loop
         reading = looked.reading
-        self._patient = reading.bytes_min > 1
+        self._needs_min_bytes = reading.bytes_min > 1
         self._gathering = self._joined = False
         self._sizes: dict[SessionPartition, int] = {}
         self._moved: dict[SessionPartition, None] = {}
@@ -243,7 +243,7 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
         self._timer = loop.call_later(reading.wait_ms / 1000, self.answer)
 
     def moved(self, part: SessionPartition) -> None:
-        if not self._patient:
+        if not self._needs_min_bytes:
             partition, asked = part.partition, part.asked
             if ends_wait(partition, asked):
                 self.answer()

@@ -57,9 +57,9 @@ def _alter(ctx: Context, topic: str, index: int, path: str) -> ErrorCode:
     if partition is None:
         if topic not in ctx.image.topics_by_name:
             directories.prefer(topic, index, target)
-        code = ctx.why_not_here(topic, index)
+        code = ctx.not_leader_error(topic, index)
         return ErrorCode.REPLICA_NOT_AVAILABLE if code == ErrorCode.NOT_LEADER_OR_FOLLOWER else code
-    home = directories.home(topic, index)
+    home = directories.directory_of(topic, index)
     if partition.log.offline or home is None or directories.moves is None:
         return ErrorCode.KAFKA_STORAGE_ERROR
     directories.moves.begin(partition.log, home, target)

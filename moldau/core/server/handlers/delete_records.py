@@ -62,7 +62,7 @@ def _delete(ctx: Context, where: tuple[str, int], offset: int, moved: Moved, wai
     """Delete what is below `offset` in one partition, once it is committed."""
     partition = ctx.replicas.get(*where)
     if partition is None:
-        return Part(where[1], NO_OFFSET, ctx.why_not_here(*where))
+        return Part(where[1], NO_OFFSET, ctx.not_leader_error(*where))
 
     deadline_ms = ctx.replicas.now_ms + wait_ms
 
@@ -75,7 +75,7 @@ def _delete(ctx: Context, where: tuple[str, int], offset: int, moved: Moved, wai
         if isinstance(begins, ErrorCode):
             return Part(where[1], NO_OFFSET, begins)
         part = Part(where[1], begins)
-        home = ctx.replicas.directories.home(*where)
+        home = ctx.replicas.directories.directory_of(*where)
         if home is not None:
             moved.setdefault(home, []).append(part)
         return part
@@ -123,7 +123,7 @@ class Saving(Pending[bool]):
         super().__init__()
         self._parts = parts
         self._timer = loop.call_later(wait_s, self._end, ErrorCode.REQUEST_TIMED_OUT)
-        directory.when_starts_saved(self._starts_saved)
+        directory.when_start_offsets_saved(self._starts_saved)
 
     def _starts_saved(self, saved: bool) -> None:
         self._timer.cancel()

@@ -51,7 +51,7 @@ def _refusal(ctx: Context, name: str) -> Refusal | None:
 def _partition(ctx: Context, name: str, index: int) -> PartitionResponse:
     partition = ctx.replicas.replica(name, index)
     if partition is None:
-        return PartitionResponse(index, ctx.why_not_here(name, index))
+        return PartitionResponse(index, ctx.not_leader_error(name, index))
     return PartitionResponse(index, active_producers=_producers(partition.log.producers))
 
 

@@ -56,9 +56,9 @@ def fetch(ctx: Context, request: FetchRequest | SingleFetch, version: int) -> An
             return answer
     name_once(request)
     reading = Reading(ctx, request, version)
-    reading.positions_count = True
+    reading.records_follower_offsets = True
     if reading.follower >= 0:
-        ctx.services.fetch_sessions.doubt(reading.follower, request.topics)
+        ctx.services.fetch_sessions.invalidate_offsets(reading.follower, request.topics)
     reading.read()
     finish = open_session if epoch == FULL_EPOCH else None
     if not reading.enough and reading.wait_ms > 0 and reading.partitions:

@@ -144,7 +144,7 @@ class Asking(NamedTuple):
         if timestamp < 0 and self.version < SINCE.get(timestamp, 1 << 15):
             answer.error_code = ErrorCode.UNSUPPORTED_VERSION
         elif partition is None:
-            answer.error_code = self.ctx.why_not_here(topic, part.partition_index)
+            answer.error_code = self.ctx.not_leader_error(topic, part.partition_index)
         elif part.current_leader_epoch not in (UNCHECKED, partition.leader_epoch):
             newer = part.current_leader_epoch > partition.leader_epoch
             answer.error_code = ErrorCode.UNKNOWN_LEADER_EPOCH if newer else ErrorCode.FENCED_LEADER_EPOCH

@@ -70,7 +70,7 @@ def _create(ctx: Context, names: list[str]) -> Pending[Any]:
     """Create topics on behalf of the client, under its ACLs and quota, wherever the controller is."""
     if decides_here(ctx):
         return ctx.controller.ensure_topics(names, ctx.mutations(strict=True).admit)
-    return hand_on(ctx, creation(ctx.controller.automatic(names)), CREATE_TOPICS_VERSION)
+    return hand_on(ctx, creation(ctx.controller.auto_create_specs(names)), CREATE_TOPICS_VERSION)
 
 
 def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResponse | None:

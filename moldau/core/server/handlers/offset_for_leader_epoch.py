@@ -35,7 +35,7 @@ def _answer(ctx: Context, topic: str, part: OffsetForLeaderPartition) -> EpochEn
     answer = EpochEndOffset(partition=part.partition)
     partition = ctx.replicas.get(topic, part.partition)
     if partition is None:
-        answer.error_code = ctx.why_not_here(topic, part.partition)
+        answer.error_code = ctx.not_leader_error(topic, part.partition)
         return answer
     epoch = part.current_leader_epoch
     if epoch not in (UNCHECKED, partition.leader_epoch):

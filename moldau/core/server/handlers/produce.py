@@ -89,7 +89,7 @@ def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
     if partition.gate is None:
         result = log.append(single.records, partition.leader_epoch)
     else:
-        claimed = partition.gate.glance(single.records) if acks < 0 else None
+        claimed = partition.gate.peek(single.records) if acks < 0 else None
         result = _REFUSED if claimed is None else partition.appends.append(claimed, partition.leader_epoch)
         if isinstance(result, Refusal):  # nothing has changed; the general path builds the error
             return _produce(ctx, single.whole(), version)

@@ -29,7 +29,7 @@ from moldau.core.server.registry import handles
 def write_txn_markers(
     ctx: Context, request: WriteTxnMarkersRequest, version: int
 ) -> WriteTxnMarkersResponse | Pending[WriteTxnMarkersResponse]:
-    write = ctx.services.marker_writer.write_here
+    write = ctx.services.marker_writer.write_local
     written: list[ErrorCode | Pending[ErrorCode]] = []
     for asked in request.markers:
         marker = Marker(

@@ -129,7 +129,7 @@ class _Comparison:
             self._made[id(made), "kept"] = node.schema
         return node.at(made)
 
-    def marks(self, branch: Node) -> tuple[telling.Marks, telling.Marks]:
+    def discriminators_of(self, branch: Node) -> tuple[telling.Marks, telling.Marks]:
         """The discriminators of a branch, as a writer and as a reader."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
@@ -331,7 +331,7 @@ class _Demands:
     def _choice(self, key: str, leaves: list[Node], types: frozenset[str]) -> Iterator[str]:
         branches = [self._part.at(branch) for branch in self._schema[key]]
         data = telling.written(leaves)
-        near = [not telling.differ(data, self._comparison.marks(branch)[1]) for branch in branches]
+        near = [not telling.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
         reasons = [
             self._comparison.check(leaves, branch, f"{self._path}/{key}/{index}")
             if near[index] or not any(near)
@@ -360,7 +360,9 @@ class _Demands:
             index != fitting
             and isinstance(branch.schema, dict)
             and types & facts.named_types(branch.schema)
-            and not telling.differ(self._comparison.marks(branch)[0], self._comparison.marks(branches[fitting])[1])
+            and not telling.differ(
+                self._comparison.discriminators_of(branch)[0], self._comparison.discriminators_of(branches[fitting])[1]
+            )
             and any(
                 not self._comparison.check(data, branches[fitting], self._path) for data in self._parts(branch, types)
             )

@@ -53,7 +53,7 @@ class _Parser:
             tokens.expect("=")
             syntax = tokens.string()
             if syntax not in ("proto2", "proto3"):
-                tokens.refuse(f'syntax is "proto2" or "proto3", not {excerpt(syntax)!r}')
+                tokens.fail(f'syntax is "proto2" or "proto3", not {excerpt(syntax)!r}')
             if syntax == "proto3":
                 self.file.syntax = syntax
             tokens.expect(";")
@@ -61,7 +61,7 @@ class _Parser:
             tokens.expect("=")
             edition = tokens.string()
             if edition not in EDITIONS or f"EDITION_{edition}" not in pb.Edition.DESCRIPTOR.values_by_name:
-                tokens.refuse(f"edition {excerpt(edition)!r} is not known; use one of {', '.join(EDITIONS)}")
+                tokens.fail(f"edition {excerpt(edition)!r} is not known; use one of {', '.join(EDITIONS)}")
             self.file.syntax, self.file.edition = "editions", pb.Edition.Value(f"EDITION_{edition}")
             tokens.expect(";")
 
@@ -71,10 +71,10 @@ class _Parser:
             case ";":
                 pass
             case "export" | "local" as word:
-                tokens.refuse(f"{word!r} before a type (edition 2024) is not supported; leave it out")
+                tokens.fail(f"{word!r} before a type (edition 2024) is not supported; leave it out")
             case "import":
                 if tokens.maybe("option"):
-                    tokens.refuse("'import option' (edition 2024) is not supported; use import")
+                    tokens.fail("'import option' (edition 2024) is not supported; use import")
                 if tokens.maybe("public"):
                     self.file.public_dependency.append(len(self.file.dependency))
                 elif tokens.maybe("weak"):
@@ -96,16 +96,16 @@ class _Parser:
             case "service":
                 self._service(self.file.service.add(name=tokens.name()))
             case other:
-                tokens.refuse(f"expected message, enum, import or option, got {excerpt(other)}")
+                tokens.fail(f"expected message, enum, import or option, got {excerpt(other)}")
 
     def _body(self, statement: Callable[[], None]) -> None:
         self._tokens.expect("{")
         self._depth += 1
         if self._depth > _MAX_NESTING:
-            self._tokens.refuse(f"nested deeper than {_MAX_NESTING} levels")
+            self._tokens.fail(f"nested deeper than {_MAX_NESTING} levels")
         while not self._tokens.maybe("}"):
             if not self._tokens.next.kind:
-                self._tokens.refuse("a brace is not closed")
+                self._tokens.fail("a brace is not closed")
             if not self._tokens.maybe(";"):
                 statement()
         self._depth -= 1
@@ -155,7 +155,7 @@ class _Parser:
                 self._field(field, message.nested_type, tokens.take().text)
             case _:
                 if self.file.syntax not in ("proto3", "editions"):
-                    tokens.refuse(
+                    tokens.fail(
                         f"{excerpt(follows.text)}: a field of proto2 starts with optional, required or repeated"
                     )
                 self._field(message.field.add(label=Field.LABEL_OPTIONAL), message.nested_type, follows.text)
@@ -177,7 +177,7 @@ class _Parser:
         if first == ".":
             first += tokens.name()
         if not first.lstrip(".")[:1].isidentifier():
-            tokens.refuse(f"expected a type, got {excerpt(first) or 'the end'}")
+            tokens.fail(f"expected a type, got {excerpt(first) or 'the end'}")
         while tokens.maybe("."):
             first += "." + tokens.name()
         field.type_name = first
@@ -198,7 +198,7 @@ class _Parser:
         self._tokens.expect("=")
         number = self._tokens.integer()
         if not 1 <= number <= _MAX_FIELD or 19_000 <= number <= 19_999:
-            self._tokens.refuse(
+            self._tokens.fail(
                 f"{excerpt(field.name)}: a field's number is from 1 to {_MAX_FIELD:,}, without 19,000 to 19,999"
             )
         field.number = number
@@ -219,7 +219,7 @@ class _Parser:
         key = entry.field.add(name="key", number=1, label=Field.LABEL_OPTIONAL)
         self._type(key, tokens.take().text)
         if key.type in (0, Field.TYPE_FLOAT, Field.TYPE_DOUBLE, Field.TYPE_BYTES) or key.type_name:
-            tokens.refuse("the key of a map is a string, a whole number or a bool")
+            tokens.fail("the key of a map is a string, a whole number or a bool")
         tokens.expect(",")
         self._type(entry.field.add(name="value", number=2, label=Field.LABEL_OPTIONAL), tokens.take().text)
         tokens.expect(">")
@@ -257,7 +257,7 @@ class _Parser:
                 tokens.expect("=")
                 number = tokens.integer()
                 if not -_MAX_ENUM - 1 <= number <= _MAX_ENUM:
-                    tokens.refuse(f"{excerpt(name)}: a value of an enum has 32 bits")
+                    tokens.fail(f"{excerpt(name)}: a value of an enum has 32 bits")
                 value.number = number
                 if tokens.next.text == "[":
                     self._options(value.options)
@@ -283,7 +283,7 @@ class _Parser:
             first = tokens.integer()
             last = first if not tokens.maybe("to") else most if tokens.maybe("max") else tokens.integer()
             if not -_MAX_ENUM - 1 <= first <= last <= most:
-                tokens.refuse("a range goes from a smaller to a larger number")
+                tokens.fail("a range goes from a smaller to a larger number")
             ranges.add(start=first, end=last + beyond)
             if not tokens.maybe(","):
                 return
@@ -398,12 +398,10 @@ class _Parser:
         word = tokens.name()
         if field.enum_type is not None:
             if word not in field.enum_type.values_by_name:
-                tokens.refuse(
-                    f"{field.name} is one of {', '.join(field.enum_type.values_by_name)}, not {excerpt(word)}"
-                )
+                tokens.fail(f"{field.name} is one of {', '.join(field.enum_type.values_by_name)}, not {excerpt(word)}")
             return field.enum_type.values_by_name[word].number
         if word not in ("true", "false"):
-            tokens.refuse(f"{field.name} is true or false, not {excerpt(word)}")
+            tokens.fail(f"{field.name} is true or false, not {excerpt(word)}")
         return word == "true"
 
     def _custom_value(self, option: Any) -> None:
@@ -421,11 +419,11 @@ class _Parser:
                 try:
                     option.double_value = float(tokens.take().text) * (-1 if negative else 1)
                 except ValueError:
-                    tokens.refuse(f"expected a value, got {excerpt(text)}")
+                    tokens.fail(f"expected a value, got {excerpt(text)}")
                 return
             number = tokens.integer()
             if number >= 1 << 63:
-                tokens.refuse(f"{excerpt(text)} has more than 63 bits")
+                tokens.fail(f"{excerpt(text)} has more than 63 bits")
             if negative:
                 option.negative_int_value = -number
             else:

@@ -40,19 +40,19 @@ class Tokens:
         while position < len(self._text):
             found = _TOKEN.match(self._text, position)
             if found is None:
-                self._refuse(position, f"unexpected {excerpt(self._text[position : position + 20])!r}")
+                self._fail_at(position, f"unexpected {excerpt(self._text[position : position + 20])!r}")
             if found.lastgroup != "space":
                 tokens.append(Token(str(found.lastgroup), found[0], position))
             position = found.end()
         return [*tokens, Token("", "", position)]
 
-    def _refuse(self, position: int, message: str) -> NoReturn:
+    def _fail_at(self, position: int, message: str) -> NoReturn:
         line = self._text.count("\n", 0, position) + 1
         raise SchemaError(f"invalid Protobuf schema: line {line}: {message}")
 
-    def refuse(self, message: str) -> NoReturn:
+    def fail(self, message: str) -> NoReturn:
         """SchemaError at the token that was taken last."""
-        self._refuse(self._tokens[max(0, self._index - 1)].at, message)
+        self._fail_at(self._tokens[max(0, self._index - 1)].at, message)
 
     @property
     def next(self) -> Token:
@@ -73,12 +73,12 @@ class Tokens:
     def expect(self, text: str) -> None:
         if not self.maybe(text):
             shown = excerpt(self.take().text) or "the end"
-            self.refuse(f"expected {text!r}, got {shown}")
+            self.fail(f"expected {text!r}, got {shown}")
 
     def name(self) -> str:
         token = self.take()
         if token.kind != "name":
-            self.refuse(f"expected a name, got {excerpt(token.text) or 'the end'}")
+            self.fail(f"expected a name, got {excerpt(token.text) or 'the end'}")
         return token.text
 
     def path(self) -> str:
@@ -97,12 +97,12 @@ class Tokens:
             octal = len(token.text) > 1 and token.text[0] == "0" and token.text.isdecimal()
             return sign * int(token.text, 8 if octal else 0)
         except ValueError:
-            self.refuse(f"expected a whole number, got {excerpt(token.text) or 'the end'}")
+            self.fail(f"expected a whole number, got {excerpt(token.text) or 'the end'}")
 
     def data(self) -> bytes:
         """One or more strings, which belong together."""
         if self.next.kind != "string":
-            self.refuse(f"expected a string, got {excerpt(self.take().text) or 'the end'}")
+            self.fail(f"expected a string, got {excerpt(self.take().text) or 'the end'}")
         parts = []
         while self.next.kind == "string":
             parts.append(_ESCAPE.sub(_unescaped, self.take().text[1:-1].encode()))
@@ -118,7 +118,7 @@ class Tokens:
         while depth:
             token = self.take()
             if not token.kind:
-                self.refuse("a brace is not closed")
+                self.fail("a brace is not closed")
             depth += {"{": 1, "}": -1}.get(token.text, 0) if token.kind == "sign" else 0
         return " ".join(self._text[start : token.at].split())
 

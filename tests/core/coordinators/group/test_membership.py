@@ -119,5 +119,5 @@ def test_a_second_request_lets_the_first_go() -> None:
     assert [waiter for waiter, _ in out.replies] == [joins[0], syncs[0]]
     assert members.waiters() == [joins[1], syncs[1]]
     assert members.waiting_joins == 1
-    assert members.answer_sync(member, ErrorCode.NONE, out)
-    assert not members.answer_sync(member, ErrorCode.NONE, out)
+    assert members.complete_sync(member, ErrorCode.NONE, out)
+    assert not members.complete_sync(member, ErrorCode.NONE, out)

@@ -40,7 +40,7 @@ def test_what_must_hold_holds_from_the_beginning(first: int, result: Result) -> 
 
 def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """Answers leave at append."""
-    original = Runtime._carry_out
+    original = Runtime._apply_result
 
     def carry_out(self, slot, decision, now):  # type: ignore[no-untyped-def]
         replies, decision.replies = decision.replies, []
@@ -49,7 +49,7 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
             for waiter, answer in replies:
                 waiter.complete(answer)
 
-    patch.setattr(Runtime, "_carry_out", carry_out)
+    patch.setattr(Runtime, "_apply_result", carry_out)
 
 
 def forget_the_assignment(patch: pytest.MonkeyPatch) -> None:
@@ -85,8 +85,8 @@ def forget_who_waits_for_an_assignment(patch: pytest.MonkeyPatch) -> None:
             return False
         return original(self, member, answer, out)  # type: ignore[arg-type]
 
-    original = Membership.answer_sync
-    patch.setattr(Membership, "answer_sync", answer_sync)
+    original = Membership.complete_sync
+    patch.setattr(Membership, "complete_sync", answer_sync)
 
 
 def keep_the_offsets_of_a_deleted_group(patch: pytest.MonkeyPatch) -> None:

@@ -40,7 +40,7 @@ def test_a_transaction_from_its_beginning_to_its_marker() -> None:
     assert not asked.is_open("pay", me, P)
     assert rig.written == [(P, Marker(1000, 1, True, 5, TV2))]
     assert value(asked.describe("pay")).state.shown == "PrepareCommit"
-    assert (asked.counts()["PrepareCommit"], asked.ends_under_way) == (1, 1)
+    assert (asked.counts()["PrepareCommit"], asked.pending_marker_count) == (1, 1)
     rig.write_markers()
     assert value(asked.describe("pay")).state.shown == "CompleteCommit"
 
@@ -197,7 +197,7 @@ def test_an_end_is_noted_once_the_log_takes_it() -> None:
     rig.log.stalled, rig.log.refuses = False, None
     rig.coordinator.tick(rig.clock.monotonic_ms())
     assert value(next_one) is ErrorCode.NONE
-    assert rig.coordinator.ends_under_way == 0
+    assert rig.coordinator.pending_marker_count == 0
 
 
 def test_producers_do_not_have_all_ids_loaded_again_while_the_log_takes_nothing() -> None:

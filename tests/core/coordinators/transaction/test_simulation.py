@@ -87,7 +87,7 @@ def every_marker_commits(patch: pytest.MonkeyPatch) -> None:
 
 
 def answers_leave_at_append(patch: pytest.MonkeyPatch) -> None:
-    original = Runtime._carry_out
+    original = Runtime._apply_result
 
     def carry_out(self: Any, slot: Any, decision: Any, now: Any) -> None:
         replies, decision.replies = decision.replies, []
@@ -95,7 +95,7 @@ def answers_leave_at_append(patch: pytest.MonkeyPatch) -> None:
         for waiter, answer in replies:
             waiter.complete(answer)
 
-    patch.setattr(Runtime, "_carry_out", carry_out)
+    patch.setattr(Runtime, "_apply_result", carry_out)
 
 
 def what_was_decided_is_forgotten(patch: pytest.MonkeyPatch) -> None:

@@ -87,7 +87,7 @@ def test_what_is_given_up_is_gone() -> None:
     files = disk()
     segment = CleanedSegment(files, DIRECTORY, BASE, 250, 300)
     fill(segment)
-    segment.give_up()
+    segment.discard()
     assert files.list(DIRECTORY) == []
     assert files.open_handles() == []
 

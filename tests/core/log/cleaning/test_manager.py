@@ -252,10 +252,10 @@ def test_a_log_that_changes_its_place_is_not_compacted() -> None:
     compactor = Compactor()
     compactor.fill()
     log = compactor.log()
-    compactor.rig.directory.writer.hold(log)
+    compactor.rig.directory.writer.pause(log)
     compactor.run()
     assert compactor.child.jobs == []
-    compactor.rig.directory.writer.let_go(log)
+    compactor.rig.directory.writer.unpause(log)
     compactor.run()
     assert compactor.child.jobs
 

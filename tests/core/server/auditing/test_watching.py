@@ -23,7 +23,7 @@ HEARTBEAT, DESCRIBE_ACLS = 12, 29
 
 def watched(config: AuditConfig, key: int, handler: Any) -> tuple[Table, Trail]:
     table = Table()
-    table.put_handler(key, handler)
+    table.set_handler(key, handler)
     trail = Trail(config, Maker("c", 1, "r"), ManualClock(), lambda: None)
     watch(table, trail, config)
     return table, trail

@@ -29,7 +29,7 @@ def test_every_api_has_a_guard() -> None:
 def test_what_nodes_ask_of_controllers_needs_cluster_action(key: int) -> None:
     """No other right on the cluster will do."""
     table, asked = Table(ListenerKind.CONTROLLER), []
-    table.put_handler(key, lambda ctx, _request, _version: asked.append(ctx.principal) or APIS[key].response())
+    table.set_handler(key, lambda ctx, _request, _version: asked.append(ctx.principal) or APIS[key].response())
     guard(table)
     ctx = context(started())
     ctx.services.authorizer = Authorizer(

@@ -188,14 +188,14 @@ def test_what_a_guard_forgets_is_redacted(broker: InProcess, name: str) -> None:
     whole = table.handler(api.key)
 
     def leaks(handler: Handler) -> list[Leak]:
-        broker.on_loop(lambda: table.put_handler(api.key, handler))
+        broker.on_loop(lambda: table.set_handler(api.key, handler))
         return look(broker, {api.key}, 50)[1]
 
     try:
         assert leaks(forgetful)
         assert leaks(with_redaction(api, forgetful)) == []
     finally:
-        broker.on_loop(lambda: table.put_handler(api.key, whole))
+        broker.on_loop(lambda: table.set_handler(api.key, whole))
 
 
 def test_what_members_say_is_left_out_for_strangers_to_their_topics(broker: InProcess) -> None:
@@ -213,7 +213,7 @@ def test_metrics_name_what_their_reader_may_see(broker: InProcess) -> None:
     endpoint = broker.broker.monitoring.endpoint
     assert endpoint is not None
     quotas = ClientQuotas(QuotaConfig())
-    quotas.take_over({frozenset({("user", None)}): {PRODUCE: 1.0}})
+    quotas.update({frozenset({("user", None)}): {PRODUCE: 1.0}})
     clock = broker.broker.monitoring._services.clock
     Client(quotas, clock, f"User:{HIDDEN[4]}", "").begin(ProduceRequest(), 100, 0)
     broker.on_loop(lambda: setattr(broker.broker.monitoring._services, "quotas", quotas))

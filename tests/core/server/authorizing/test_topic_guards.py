@@ -67,7 +67,7 @@ def test_a_right_that_was_used_and_is_taken_away_is_gone_at_once(me: Wire, stran
 def test_only_what_is_plainly_allowed_goes_past_the_guards(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(registry._HANDLERS[ListenerKind.BROKER], PRODUCE, lambda *_: "straight")
     table = Table()
-    table.put_handler(PRODUCE, lambda *_: "guarded")
+    table.set_handler(PRODUCE, lambda *_: "guarded")
     go_straight(table)
     entry = AclBinding(
         Resource.TOPIC, "t", Pattern.PREFIXED, "User:a", "*", Operation.WRITE, permission=Permission.ALLOW

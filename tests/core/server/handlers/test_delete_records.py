@@ -128,10 +128,10 @@ def test_a_disk_that_cannot_be_told_refuses(held: Held) -> None:
 
 def test_a_disk_that_hangs_costs_the_requests_time_and_no_more(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = filled(held.wire, 2)
-    home = held.broker.broker.replicas.directories.home(topic.name, 0)
+    home = held.broker.broker.replicas.directories.directory_of(topic.name, 0)
     assert home is not None
     waiting: list[Callable[[bool], None]] = []
-    monkeypatch.setattr(home, "when_starts_saved", waiting.append)
+    monkeypatch.setattr(home, "when_start_offsets_saved", waiting.append)
     monkeypatch.setattr(handler, "SHORTEST_MS", 20)
     assert delete(held.wire, topic, 1, timeout_ms=1) == (-1, ErrorCode.REQUEST_TIMED_OUT)
     (then,) = waiting

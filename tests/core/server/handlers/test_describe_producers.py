@@ -62,6 +62,6 @@ def test_what_is_not_there(wire: Wire) -> None:
 def test_transactions_that_came_with_a_directory() -> None:
     states = ProducerStates()
     states.replay(1, 0, 0, 1, 10, 500)
-    states.replay_begun(1, 0, 10, 500)
-    states.replay_ended(2, 7, Marker(20, 600))
+    states.replay_txn_begin(1, 0, 10, 500)
+    states.replay_txn_end(2, 7, Marker(20, 600))
     assert _producers(states) == [ProducerState(1, 0, 1, 500, -1, 10), ProducerState(2, 7, -1, 600, -1, -1)]

@@ -409,7 +409,7 @@ def test_a_batch_behind_one_that_was_refused_gets_its_error(held: Held, topics: 
     assert partition is not None
 
     def guard(in_sync: bool) -> None:
-        partition.log.refuse_appends(None if in_sync else Refusal(ErrorCode.NOT_ENOUGH_REPLICAS))
+        partition.log.reject_appends(None if in_sync else Refusal(ErrorCode.NOT_ENOUGH_REPLICAS))
 
     held.broker.on_loop(lambda: guard(False))
     refused = [ErrorCode.NOT_ENOUGH_REPLICAS, 0][:topics]

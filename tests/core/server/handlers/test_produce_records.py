@@ -203,7 +203,7 @@ def test_a_process_that_is_killed_costs_no_batch(held: Held) -> None:
     assert pool.started == 1
     os.kill(pool.pids[0], signal.SIGSTOP)
     asked = [held.wire.send(produce_request(topic, batch(b"%d" % n + LARGE)), 9) for n in range(3)]
-    gates = held.broker.broker.replicas.gates
+    gates = held.broker.broker.replicas.validation_queues
     assert gates is not None
     wait_until("all three wait", lambda: held.broker.on_loop(lambda: gates.bytes_held) > 3 * len(LARGE))
     for pid in pool.pids:

@@ -77,7 +77,7 @@ def joined(group: ConsumerGroup, member_id: str) -> JoinAnswer:
     """A join result with the member's epoch as the generation, and no leader."""
     return JoinAnswer(
         member_id=member_id,
-        generation=group.standing(member_id).epoch,
+        generation=group.current_assignment(member_id).epoch,
         protocol_type=CONSUMER,
         protocol=_protocol(group.subscriptions[member_id]),
     )
@@ -88,7 +88,7 @@ def check_member(group: ConsumerGroup, member_id: str, instance_id: str | None, 
     error = check_instance(group, member_id, instance_id)
     if error is ErrorCode.NONE and group.subscriptions[member_id].classic is None:
         error = ErrorCode.UNKNOWN_MEMBER_ID
-    if error is ErrorCode.NONE and group.standing(member_id).epoch != generation:
+    if error is ErrorCode.NONE and group.current_assignment(member_id).epoch != generation:
         error = ErrorCode.ILLEGAL_GENERATION
     return error
 
@@ -102,7 +102,7 @@ def sync(group: ConsumerGroup, request: Sync, image: ClusterImage) -> SyncAnswer
     protocol = _protocol(subscription)
     if request.protocol_type not in (None, CONSUMER) or request.protocol not in (None, protocol):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-    current = group.standing(request.member_id)
+    current = group.current_assignment(request.member_id)
     if current.epoch < group.target_epoch.epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
         return ErrorCode.REBALANCE_IN_PROGRESS
     assert subscription.classic is not None
@@ -113,7 +113,7 @@ def sync(group: ConsumerGroup, request: Sync, image: ClusterImage) -> SyncAnswer
 
 def must_join(group: ConsumerGroup, member_id: str, rules: Rules) -> bool:
     """Whether a classic member must rejoin, to reconcile or to trigger a new target assignment."""
-    current = group.standing(member_id)
+    current = group.current_assignment(member_id)
     if current.state is MemberState.UNREVOKED_PARTITIONS or current.epoch < group.target_epoch.epoch:
         return True
     if may_assign(group, rules) or _has_other_topics(group, rules.image):

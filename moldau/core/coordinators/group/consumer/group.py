@@ -72,12 +72,12 @@ class ConsumerGroup:
         if self.epoch > epoch:
             return ConsumerGroupState.ASSIGNING
         for member_id in self.subscriptions:
-            current = self.standing(member_id)
+            current = self.current_assignment(member_id)
             if current.state is not MemberState.STABLE or current.epoch != epoch:
                 return ConsumerGroupState.RECONCILING
         return ConsumerGroupState.STABLE
 
-    def standing(self, member_id: str) -> Standing:
+    def current_assignment(self, member_id: str) -> Standing:
         return self.assignments.get(member_id, NEWCOMER)
 
     def is_free_for(self, member_id: str, topic_id: bytes, partition: int) -> bool:
@@ -99,7 +99,7 @@ class ConsumerGroup:
         """Replay one change."""
         kind, name, value = change.kind, change.name, change.value
         if kind is Kind.ASSIGNMENT:
-            self._stand(name, value)
+            self._set_assignment(name, value)
         elif kind is Kind.MEMBER:
             self._subscribe(name, value)
         elif kind is Kind.TARGET_OF_MEMBER:
@@ -121,7 +121,7 @@ class ConsumerGroup:
         if subscription is not None and subscription.instance_id:
             self.instances[subscription.instance_id] = member_id
 
-    def _stand(self, member_id: str, current: Standing | None) -> None:
+    def _set_assignment(self, member_id: str, current: Standing | None) -> None:
         before = self.assignments.get(member_id)
         if before is not None:
             for place in _places(before.assigned, before.revoking):

@@ -106,26 +106,28 @@ class ConsumerGroups:
             for kind in (TimerKind.JOIN, TimerKind.SYNC):
                 self._timers.cancel((kind, request.group_id, ""))
             for member_id in made.subscriptions:  # members that waited for a response had no session timer
-                self._touch(made, member_id, now)
+                self._reset_session(made, member_id, now)
         return answer
 
     def _decide(self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
         refusal = check_member(group, request)
         if refusal is None and request.epoch == JOINING_EPOCH:
-            refusal = self._why_full(group, request.member_id, request.instance_id)
+            refusal = self._check_capacity(group, request.member_id, request.instance_id)
         if refusal is not None:
             return HeartbeatAnswer(refusal.code, refusal.message)
         if request.epoch >= JOINING_EPOCH:
-            return self._live(group, request, now, out)
+            return self._join_or_heartbeat(group, request, now, out)
         if request.epoch == STATIC_LEAVING_EPOCH:
             draft = Draft(group)
-            draft.put(Kind.ASSIGNMENT, group.standing(request.member_id).away(), request.member_id)
+            draft.put(
+                Kind.ASSIGNMENT, group.current_assignment(request.member_id).left_temporarily(), request.member_id
+            )
             out.records += draft.records
         else:
             self._remove(group, [request.member_id], now, out)
         return HeartbeatAnswer(member_id=request.member_id, epoch=request.epoch)
 
-    def _why_full(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> Refusal | None:
+    def _check_capacity(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> Refusal | None:
         """The error if the group has no room for this member. A returning static member keeps its place."""
         size = self._config.consumer_max_size
         if len(group.subscriptions) < size or member_id in group.subscriptions or instance_id in group.instances:
@@ -133,18 +135,20 @@ class ConsumerGroups:
         message = f"The consumer group has reached its maximum capacity of {size} members."
         return Refusal(ErrorCode.GROUP_MAX_SIZE_REACHED, message)
 
-    def _live(self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
+    def _join_or_heartbeat(
+        self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision
+    ) -> HeartbeatAnswer:
         member_id = request.member_id
-        before = group.standing(member_id)
+        before = group.current_assignment(member_id)
         after = heartbeat(group, request, self._rules(group.group_id, now)._replace(may_describe=request.may_describe))
         if isinstance(after, Refusal):
             return HeartbeatAnswer(after.code, after.message)
         if after is not None:
             out.records += after.records
-        current = (after or group).standing(member_id)
+        current = (after or group).current_assignment(member_id)
         if current.state is not before.state or current.epoch != before.epoch:
             self._watch_revocation(after or group, member_id, now)
-        self._touch(after or group, member_id, now)
+        self._reset_session(after or group, member_id, now)
         assignment = None
         if request.epoch == JOINING_EPOCH or request.is_full or current.assigned != before.assigned:
             assignment = only_partitions(current.assigned)
@@ -173,7 +177,7 @@ class ConsumerGroups:
         out.records += migration.downgraded(group, self.image, now.wall_ms)
         for member_id in group.subscriptions:
             self._forget_timers(group.group_id, member_id)
-            self._touch(group, member_id, now)
+            self._reset_session(group, member_id, now)
         longest_ms = max(each.rebalance_timeout_ms for each in group.subscriptions.values())
         self._timers.set((TimerKind.JOIN, group.group_id, ""), now.monotonic_ms + longest_ms)
 
@@ -186,7 +190,7 @@ class ConsumerGroups:
         error = ErrorCode.NONE
         if not group.subscriptions:
             error = ErrorCode.UNKNOWN_MEMBER_ID  # a new member would have found a classic group
-        elif self._why_full(group, request.member_id, request.instance_id) is not None:
+        elif self._check_capacity(group, request.member_id, request.instance_id) is not None:
             error = ErrorCode.GROUP_MAX_SIZE_REACHED
         elif not classic_members.supports(group, request):
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
@@ -200,7 +204,7 @@ class ConsumerGroups:
         out.records += after.records
         self._timers.cancel((TimerKind.JOIN, request.group_id, member_id))
         self._timers.set((TimerKind.SYNC, request.group_id, member_id), now.monotonic_ms + request.rebalance_timeout_ms)
-        self._touch(after, member_id, now)
+        self._reset_session(after, member_id, now)
         if migration.may_downgrade(after, self._config):
             self._downgrade(after, now, out)  # the last KIP-848 member rejoined as a classic one
         return classic_members.joined(after, member_id)
@@ -211,7 +215,7 @@ class ConsumerGroups:
         answer = classic_members.sync(group, request, self.image)
         if not isinstance(answer, ErrorCode):
             self._timers.cancel((TimerKind.SYNC, request.group_id, request.member_id))
-            self._touch(group, request.member_id, now)
+            self._reset_session(group, request.member_id, now)
             out.after_commit = True
         out.reply(waiter, answer)
 
@@ -223,7 +227,7 @@ class ConsumerGroups:
         error = classic_members.check_member(group, member_id, instance_id, generation)
         if error is not ErrorCode.NONE:
             return error
-        self._touch(group, member_id, now)
+        self._reset_session(group, member_id, now)
         if not classic_members.must_join(group, member_id, self._rules(group_id, now)):
             return ErrorCode.NONE
         key = (TimerKind.JOIN, group_id, member_id)
@@ -247,7 +251,7 @@ class ConsumerGroups:
         group = self.by_id[request.group_id]
         error = why_not_committed(group, request)
         if error is ErrorCode.NONE and request.member_id in group.subscriptions:
-            self._touch(group, request.member_id, now)
+            self._reset_session(group, request.member_id, now)
         return error
 
     def check_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
@@ -270,18 +274,24 @@ class ConsumerGroups:
         group = self.by_id.get(group_id)
         if group is None or member_id not in group.subscriptions:
             return
-        if kind is not TimerKind.REVOKE or group.standing(member_id).state is MemberState.UNREVOKED_PARTITIONS:
+        if (
+            kind is not TimerKind.REVOKE
+            or group.current_assignment(member_id).state is MemberState.UNREVOKED_PARTITIONS
+        ):
             self._remove(group, [member_id], now, out)
 
     def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: Moment) -> None:
         key = (TimerKind.REVOKE, group.group_id, member_id)
         subscription = group.subscriptions[member_id]
-        if group.standing(member_id).state is MemberState.UNREVOKED_PARTITIONS and subscription.classic is None:
+        if (
+            group.current_assignment(member_id).state is MemberState.UNREVOKED_PARTITIONS
+            and subscription.classic is None
+        ):
             self._timers.set(key, now.monotonic_ms + subscription.rebalance_timeout_ms)
         else:
             self._timers.cancel(key)
 
-    def _touch(self, group: ConsumerGroup, member_id: str, now: Moment) -> None:
+    def _reset_session(self, group: ConsumerGroup, member_id: str, now: Moment) -> None:
         classic = group.subscriptions[member_id].classic
         timeout_ms = (
             self._setting(group.group_id, SESSION_TIMEOUT, self._config.consumer_session_timeout_ms)
@@ -312,7 +322,7 @@ class ConsumerGroups:
         """Loading is complete: restart each member's session and revocation timers."""
         for group in self.by_id.values():
             for member_id in group.subscriptions:
-                self._touch(group, member_id, now)
+                self._reset_session(group, member_id, now)
                 self._watch_revocation(group, member_id, now)
 
     # Helpers

@@ -65,12 +65,12 @@ def check_member(group: ConsumerGroup, request: ConsumerHeartbeat) -> Refusal | 
     if member_id not in group.subscriptions:
         message = f"Member {member_id} is not a member of group {group.group_id}."
         return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, message)
-    return None if request.epoch < 0 else _why_fenced(group.standing(member_id), request)
+    return None if request.epoch < 0 else _why_fenced(group.current_assignment(member_id), request)
 
 
 def _why_unreleased(group: ConsumerGroup, request: ConsumerHeartbeat, known_as: str) -> Refusal | None:
     is_classic = group.subscriptions[known_as].classic is not None  # a classic member may switch protocols
-    if is_classic or group.standing(known_as).epoch == STATIC_LEAVING_EPOCH:
+    if is_classic or group.current_assignment(known_as).epoch == STATIC_LEAVING_EPOCH:
         return None
     return Refusal(
         ErrorCode.UNRELEASED_INSTANCE_ID,
@@ -126,7 +126,7 @@ def heartbeat(group: ConsumerGroup, request: ConsumerHeartbeat, rules: Rules) ->
         after is before
         and group.seen_topics is rules.image.topics_by_name
         and group.epoch == group.target_epoch.epoch
-        and is_there(group.standing(request.member_id), group.epoch)
+        and is_there(group.current_assignment(request.member_id), group.epoch)
     ):
         return None
     draft = Draft(group)
@@ -145,7 +145,7 @@ def take_place(draft: Draft, member_id: str, instance_id: str | None) -> Subscri
     old_id = draft.instances.get(instance_id) if instance_id is not None else None
     if old_id is None or old_id == member_id:
         return draft.subscriptions.get(member_id, NOBODY)
-    subscription, current = draft.subscriptions[old_id], draft.standing(old_id)
+    subscription, current = draft.subscriptions[old_id], draft.current_assignment(old_id)
     target = draft.target.get(old_id, NO_PARTITIONS)
     draft.remove_member(old_id)
     draft.put(Kind.MEMBER, subscription, member_id)
@@ -172,7 +172,7 @@ def advance(
     _renew_epoch(draft, rules.image, changed=changed)
     if may_assign(draft, rules):
         assign(draft, rules.image, preferred_assignor(draft, rules.assignors), rules.wall_ms)
-    current = draft.standing(member_id)
+    current = draft.current_assignment(member_id)
     readable = topic_ids(draft.topics_of(after), rules.image)
     goal = Goal(draft.target_epoch.epoch, draft.target.get(member_id, NO_PARTITIONS), readable)
     moved = step(current, goal, owned, partial(draft.is_free_for, member_id), changed=changed)

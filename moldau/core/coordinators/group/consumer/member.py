@@ -59,7 +59,7 @@ class Standing:
     assigned: PartitionEpochs = field(default_factory=dict)
     revoking: PartitionEpochs = field(default_factory=dict)
 
-    def away(self) -> Standing:
+    def left_temporarily(self) -> Standing:
         """After a static member left temporarily: pending revocations are released, the rest stays reserved."""
         return replace(self, epoch=STATIC_LEAVING_EPOCH, state=MemberState.STABLE, revoking={})
 

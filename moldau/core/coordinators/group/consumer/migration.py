@@ -78,7 +78,7 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) ->
         group.put(Kind.ASSIGNMENT, Standing(epoch=generation, previous_epoch=generation, assigned=assigned), member_id)
     for member_id, partitions in owned.items():
         # A cooperative member keeps consuming the partitions that it joined with until it learns its generation.
-        current = group.standing(member_id)
+        current = group.current_assignment(member_id)
         others = {t: each.difference(current.assigned.get(t, ())) for t, each in partitions.items()}
         revoking = _free_for_member(group, member_id, others, generation)
         if revoking:
@@ -111,8 +111,8 @@ def dismiss(classic: ClassicGroup, out: Decision) -> None:
     """Tell the waiting members of an upgraded group to rejoin."""
     again = ErrorCode.REBALANCE_IN_PROGRESS
     for member in classic.members:
-        classic.members.answer_join(member, JoinAnswer(error=again, member_id=member.member_id), out)
-        classic.members.answer_sync(member, again, out)
+        classic.members.complete_join(member, JoinAnswer(error=again, member_id=member.member_id), out)
+        classic.members.complete_sync(member, again, out)
 
 
 class _CustomAssignorData(Exception):
@@ -161,7 +161,7 @@ def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[
         assert classic is not None
         metadata = _offered(subscription).get(protocol or "", classic.protocols[0][1])
         # The owned partitions, not the target: it consumes them until it rejoins, and an upgrade may come first.
-        held = held_by(group.standing(member_id))
+        held = held_by(group.current_assignment(member_id))
         members.append(
             MemberMetadata(
                 member_id=member_id,
@@ -175,7 +175,7 @@ def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[
             )
         )
     # The highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.
-    generation = max(group.standing(member_id).epoch for member_id in group.subscriptions)
+    generation = max(group.current_assignment(member_id).epoch for member_id in group.subscriptions)
     value = GroupMetadataValue(CONSUMER, max(generation, 1), protocol, None, wall_ms, members)
     return [*tombstones(group), records.group_metadata(group.group_id, value)]
 

@@ -23,7 +23,7 @@ def why_not_committed(group: ConsumerGroup, request: Commit) -> ErrorCode:
     is_classic = subscription.classic is not None
     if not (is_classic or request.transactional or request.knows_group_id_not_found):
         return ErrorCode.UNSUPPORTED_VERSION  # older versions have no member epochs
-    epoch = group.standing(request.member_id).epoch
+    epoch = group.current_assignment(request.member_id).epoch
     if request.generation == epoch:
         return ErrorCode.NONE
     if is_classic:
@@ -35,7 +35,7 @@ def why_not_committed(group: ConsumerGroup, request: Commit) -> ErrorCode:
 
 def _held_since(group: ConsumerGroup, request: Commit) -> bool:
     """Whether the member already had all partitions in the epoch that it commits in (KIP-1251)."""
-    current = group.standing(request.member_id)
+    current = group.current_assignment(request.member_id)
     for offset in request.offsets:
         since = current.assigned.get(offset.topic_id, {}).get(offset.partition)
         if since is None:
@@ -51,4 +51,4 @@ def why_not_read(group: ConsumerGroup, member_id: str | None, epoch: int) -> Err
         return ErrorCode.NONE
     if member_id is None or member_id not in group.subscriptions:
         return ErrorCode.UNKNOWN_MEMBER_ID
-    return ErrorCode.NONE if epoch == group.standing(member_id).epoch else ErrorCode.STALE_MEMBER_EPOCH
+    return ErrorCode.NONE if epoch == group.current_assignment(member_id).epoch else ErrorCode.STALE_MEMBER_EPOCH

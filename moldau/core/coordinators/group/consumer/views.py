@@ -10,7 +10,7 @@ from moldau.core.coordinators.group.consumer.member import held_by
 def described(group: ConsumerGroup, assignor: str) -> DescribedConsumerGroup:
     members = []
     for member_id, subscription in group.subscriptions.items():
-        current = group.standing(member_id)
+        current = group.current_assignment(member_id)
         members.append(
             DescribedConsumer(
                 member_id=member_id,

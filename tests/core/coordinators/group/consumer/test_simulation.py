@@ -50,7 +50,7 @@ def do_not_wait_for_revocations(patch: pytest.MonkeyPatch) -> None:
 
 def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """Answers leave at append, and a crash forgets what they said."""
-    original = Runtime._carry_out
+    original = Runtime._apply_result
 
     def carry_out(self: Any, slot: Any, decision: Any, now: Any) -> None:
         replies, decision.replies = decision.replies, []
@@ -58,7 +58,7 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
         for waiter, answer in replies:
             waiter.complete(answer)
 
-    patch.setattr(Runtime, "_carry_out", carry_out)
+    patch.setattr(Runtime, "_apply_result", carry_out)
 
 
 def forget_who_left(patch: pytest.MonkeyPatch) -> None:
